@@ -144,13 +144,13 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="stead-data-") as name,
         start_data_fleet(Path(name), *SERVICES) as fleet,
     ):
-        location = fleet.file["fleet"].pop("backup-to")  # Backups would compete with the move.
+        fleet.file["fleet"]["backup-at"] = "never"  # Backups would compete with the move.
         fleet.add_host(0, "db", "files")
         fleet.add_host(1)
         fleet.apply()
         fill(fleet, options.mebibytes)
         measure_move(fleet)
-        fleet.file["fleet"]["backup-to"] = location
+        del fleet.file["fleet"]["backup-at"]
         fleet.apply(on=1)
         measure_restore(fleet)
 

@@ -25,7 +25,7 @@ from steadlib.linux.elf import parse_binary
 
 PINS_FILE: Final = Path(__file__).with_name("tools.toml")
 # The versions to choose from if a machine has no pin. The `go` command needs no other package.
-UNPINNED_SPECS: Final = {"go": "go >=1.26,<1.28.0a0"}
+UNPINNED_SPECS: Final = {"go": "go >=1.26,<1.28.0a0", "restic": "restic >=0.17.1,<1"}
 SHF_ALLOC: Final = 2  # The flag of the ELF sections that are loaded into memory.
 
 # Packages contain the path at which they were built. That path is replaced with one that only root

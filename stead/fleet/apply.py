@@ -205,8 +205,10 @@ def prepare_backups(
     ring: Ring, fleet: FleetFile, state: RingState, options: ApplyOptions, setup: HostSetup
 ) -> FleetFile:
     """Return the file with its backup settings and their secrets filled in."""
-    if not fleet.backups.place:
-        return fleet
+    if not fleet.backups.place:  # The hosts keep their own backups, which need no secrets.
+        entry = fleet.backups
+        backups = DeclaredBackups(schedule=entry.schedule, is_declined=entry.is_declined)
+        return replace(fleet, declared_backups=backups)
     from stead.fleet.backups.preparation import BackupPreparation  # This import is slow.
 
     rotated, is_dry_run = options.rotated_secrets, options.dry_run

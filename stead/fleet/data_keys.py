@@ -14,6 +14,7 @@ from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
+from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.model.spec.spec import validate_service_name
 
 BACKUP_KEYS: Final = ("backup-to", "backup-at")
@@ -23,7 +24,7 @@ PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the sa
 
 
 class BackupEntry(Struct, frozen=True, kw_only=True):
-    """`place` is the fleet's own directory at the location, or "" if nothing is backed up."""
+    """`place` is the fleet's own directory at the location, or "" if there is no location."""
 
     place: str = ""
     schedule: str = ""
@@ -45,10 +46,7 @@ def parse_backups(settings: Fields) -> BackupEntry:
     if schedule == BACKUPS_DISABLED:
         return BackupEntry(is_declined=True)
     if not location:
-        if schedule:
-            advice = 'add it, as in backup-to = "s3://BUCKET/PREFIX"'
-            raise FormatError(settings.subject, "has backup-at, but no backup-to", next=advice)
-        return BackupEntry()
+        return BackupEntry(schedule=schedule)
     BackupPlace.parse(location)  # This only validates it.
     if not (name := settings.text("name", "")):
         cause = "has backup-to, but no name under which to store the backups"
@@ -62,6 +60,11 @@ def format_location(place: str) -> str:
     """Return the value of `backup-to` that results in a place."""
     location = place.rpartition("/")[0]
     return f"{location}/" if location.endswith(":") or not location else location
+
+
+def format_schedule(backups: DeclaredBackups) -> str:
+    """Return the value of `backup-at`, or "" for the default."""
+    return BACKUPS_DISABLED if backups.is_declined else backups.schedule
 
 
 def parse_data(table: Fields) -> DataEntry:

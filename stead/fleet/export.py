@@ -30,7 +30,7 @@ from hart.config.secret_reference import RING, references
 from stead.fleet.alerts import WEBHOOK_KEY
 from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
-from stead.fleet.data_keys import format_location
+from stead.fleet.data_keys import format_location, format_schedule
 from stead.fleet.electors import choose_instances
 from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
@@ -206,7 +206,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "alerts": WEBHOOK_KEY in declaration.secret_names or (has_alerts and bool(senders)),
         "certificates": declaration.certificates,
         "backup-to": format_location(place) if (place := declaration.backups.place) else "",
-        "backup-at": declaration.backups.schedule,
+        "backup-at": format_schedule(declaration.backups),
         **list_reboot_settings(declaration.reboots),
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}

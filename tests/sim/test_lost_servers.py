@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from hart.toml import dumps
-from tests.support.sim.fleet.data_worker import get_data_dir, simulating_data_worker
+from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import RING, simulated_fleet
 from tests.support.sim.fleet.service import BOUND, CONFIG
 
@@ -81,12 +81,11 @@ def test_clients_follow_a_service_that_moves_with_its_data_at_once(fleet, templa
     hosts = fleet.add_hosts(2)
     old, new = hosts[source], hosts[1 - source]
     fleet.wait(5)
-    with simulating_data_worker(fleet):
-        apply(old)
-        (get_data_dir(old, "db") / "1").touch()
-        fleet.wait(60)
-        apply(new)
-        starts = await_switch(hosts, new)
+    apply(old)
+    (get_data_dir(old, "db") / "1").touch()
+    fleet.wait(60)
+    apply(new)
+    starts = await_switch(hosts, new)
     assert starts[-1] - new.process("db").started_at < 5
 
 

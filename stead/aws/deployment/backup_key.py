@@ -7,6 +7,7 @@ from contextlib import suppress
 from stead.aws.deployment.account import Account
 from stead.aws.template.settings import name_key_parameter
 from stead.fleet.backups import keys
+from stead.hosts.backups.local_keys import generate_key
 from steadlib.errors import InputError
 
 
@@ -14,7 +15,7 @@ def provide_backup_key(account: Account, ring: str, *, is_external: bool = False
     """Return the stored key. The first command stores the user's own key, or a new one."""
     name = name_key_parameter(ring, is_external=is_external)
     if (parameter := account.find_parameter(name)) is None:
-        key, *_ = keys.list_available_keys(ring) or [keys.generate_key()]
+        key, *_ = keys.list_available_keys(ring) or [generate_key()]
         with suppress(InputError):  # Another command has just stored one.
             account.call("ssm", "PutParameter", Name=name, Value=key, Type="SecureString")
             return key

@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from hart.runtime.backing_services import BACKING_SERVICES
-from stead.fleet.data_keys import format_location
+from stead.fleet.data_keys import format_location, format_schedule
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.placement import find_successor, name_hosts, place_services
 from stead.fleet.ring import RingState
@@ -22,7 +21,7 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.data_reports import DataStatus
-from supervisor.features.fleet.core.data_states import HOST_BOUND_PACKAGES
+from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.model.spec.spec import ServiceSpec, Topology
@@ -90,18 +89,19 @@ def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
     before, after = (
         {
             "backup-to": format_location(item.place) if item.place else None,
-            "backup-at": item.schedule or None,
+            "backup-at": format_schedule(item) or None,
         }
         for item in (old.backups, new.backups)
     )
     if changes := tuple(diff_fields(before, after)):
-        if not new.backups.place:
-            reason = "they stop; the existing ones are kept"
+        if old.backups.place and not new.backups.place:
+            outcome = "stop" if new.backups.is_declined else "continue only on the hosts"
+            reason = f"they {outcome}; the existing ones are kept"
             yield Step("remove", "backups", reason, changes=changes, is_removal=True)
-        elif old.backups.place:
-            yield Step("change", "backups", "their settings differ", changes=changes)
-        else:
+        elif new.backups.place and not old.backups.place:
             yield Step("add", "backups", summarize_names(new.backups.services), changes=changes)
+        elif old.services or new.backups.place:
+            yield Step("change", "backups", "their settings differ", changes=changes)
 
 
 def _plan_transfer(
@@ -129,15 +129,15 @@ def _plan_transfer(
         yield Step("lose", subject, BOUND_REASON, targets, is_removal=True)
     elif holders := state.name_members(filter(state.is_reachable, status.holders)):
         yield Step("move", subject, _describe_move(spec, holders, targets), targets)
-    elif status.saved and old.backups.place != new.backups.place:
+    elif status.saved and old.backups.place not in ("", new.backups.place):
         reason = "no reachable host has it, and its backups need the former backup-to"
         yield Step("lose", subject, reason, targets, is_removal=True)
-    elif name in new.backups.services and status.saved:
+    elif status.saved and name in old.backups.services and name in new.backups.services:
         moment = clock.format_timestamp(status.saved)
         reason = f"no reachable host has it, and its newest backup is of {moment}"
         yield Step("restore", subject, reason, targets, is_removal=True)
     else:
-        reason = "no reachable host has it and it has no backup, so the service will not start"
+        reason = "no reachable host has it and backup-to has no copy, so the service will not start"
         yield Step("lose", subject, reason, targets, is_removal=True)
 
 
@@ -153,7 +153,7 @@ def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[
 
 
 def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[str]:
-    """Warn if hosts that have their own data come or go, or if a leader cannot be elected."""
+    """Warn if hosts that have their own data leave a service."""
     old_hosts, new_hosts = (
         place_services(state.fleet.declaration, state),
         place_services(new, state),
@@ -166,8 +166,6 @@ def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingStat
         is_replicated = service.spec.topology is Topology.LEADER
         if is_replicated or service.data.is_disposable or hosts.isdisjoint(status.holders):
             continue
-        if added := name_hosts(hosts - old_hosts[name], new, state):
-            yield f"each host of {name} has its own data, so {summarize_names(added)} gets none"
         if removed := state.name_members(set(status.holders) - hosts):
             yield f"the data of {name} on {summarize_names(removed)} stays behind"
 
@@ -194,6 +192,13 @@ def warn_about_backups_left_behind(new: Declaration, state: RingState) -> Iterat
             )
 
 
+def name_package(fleet: FleetFile, service: str) -> str:
+    """Return the name of a service's package, also if that is a server that is not built yet."""
+    directory = fleet.plans[service].directory.name if service in fleet.plans else ""
+    is_server = directory in (*DATA_SERVERS, *HOST_BOUND_PACKAGES)
+    return directory if is_server else fleet.services[service].spec.ident.name
+
+
 def list_services_with_data(
     fleet: FleetFile, state: RingState, *, includes_likely: bool = False
 ) -> list[str]:
@@ -204,8 +209,7 @@ def list_services_with_data(
     names = []
     for name, service in sorted(fleet.services.items()):
         needs = fleet.needs.get(name)
-        package = fleet.plans[name].directory.name if name in fleet.plans else ""
-        is_server = not BACKING_SERVICES.keys().isdisjoint((package, service.spec.ident.name))
+        is_server = name_package(fleet, name) in DATA_SERVERS
         has_data = is_server or (needs and needs.local_files) or _find_status(state, name)
         is_likely = includes_likely and needs is not None and needs.has_data_variable
         # The reverse proxy's files are copies of the ring's certificates.
@@ -263,7 +267,7 @@ def warn_about_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[s
         return
     advice = 'set backup-to in [fleet], such as "s3://BUCKET/PREFIX" or "USER@HOST:/DIRECTORY"'
     if not place:
-        yield f"the data of {summarize_names(names)} is not backed up; next: {advice}"
+        yield f"the backups of {summarize_names(names)} are lost with their hosts; next: {advice}"
     elif BackupPlace.parse(place).kind == "folder":
         yield (
             f"the backups of {summarize_names(names)} are lost with their hosts, unless "
@@ -271,8 +275,8 @@ def warn_about_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[s
         )
     elif omitted := [name for name in names if name not in fleet.declared_backups.services]:
         yield (
-            f"{summarize_names(omitted)} is not backed up, because only listed hosts and AWS "
-            "roles get a backup key; next: list its hosts"
+            f"the backups of {summarize_names(omitted)} stay on their hosts, because only listed "
+            "hosts and AWS roles get the key for backup-to; next: list those hosts"
         )
 
 

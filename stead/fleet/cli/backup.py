@@ -21,16 +21,27 @@ from stead.hosts.options import yes_option
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
+from steadlib.errors import (
+    ConflictError,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+    UsageError,
+    joined,
+)
 from steadlib.messages import to_plain
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
+from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.declaration import DeclaredData
 from supervisor.features.fleet.data.messages import (
     BackUpService,
     ListServiceBackups,
     RestoreService,
 )
 from supervisor.features.fleet.data.obstacles import describe_source
+from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.tasks import Catalog
 
 RESTORE_WAIT_S: Final = 3600.0  # The standbys of a large database must copy it.
 COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test_passed")
@@ -38,10 +49,16 @@ COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test
 
 def choose_services(state: RingState, names: Sequence[str]) -> list[str]:
     """Return the named services, or else all that are backed up."""
-    backed_up = state.fleet.declaration.backups.services
-    if not backed_up:
-        advice = "set backup-to in the fleet file's [fleet] table, and apply the file"
+    backups = state.fleet.declaration.backups
+    backed_up = sorted(
+        {*backups.services, *(item.service for item in state.fleet.data if item.place)}
+    )
+    if backups.is_declined:
+        advice = 'remove backup-at = "never" from the fleet file, and apply the file'
         raise NotFoundError("the fleet", "has no backups", next=advice)
+    if not backed_up:
+        cause = "has no backups, because no service has written to its data directory yet"
+        raise NotFoundError("the fleet", cause, next="stead fleet status")
     for name in (name for name in names if name not in backed_up):
         raise NotFoundError(
             f"service {name}",
@@ -51,15 +68,47 @@ def choose_services(state: RingState, names: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(names)) or list(backed_up)
 
 
+def get_status(state: RingState, service: str) -> DataStatus:
+    return next(item for item in state.fleet.data if item.service == service)
+
+
 def choose_host(state: RingState, service: str) -> str:
     """Return the host that backs a service up, or else another one that should run it."""
-    status = next(item for item in state.fleet.data if item.service == service)
+    status = get_status(state, service)
     hosts = placement.place_services(state.fleet.declaration, state)[service]
     candidates = [status.backup_host, *sorted(hosts.intersection(status.holders)), *sorted(hosts)]
     for member_id in filter(state.is_reachable, candidates):
         return member_id
     advice = "start its host, or list a new one in the fleet file and apply that"
     raise UnavailableError(f"service {service}", "has no reachable host", next=advice)
+
+
+def list_reachable_hosts(state: RingState, service: str) -> list[str]:
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    return sorted(filter(state.is_reachable, hosts))
+
+
+def has_separate_data(state: RingState, service: str) -> bool:
+    is_declared = state.fleet.declaration.data.get(service, DeclaredData()).is_separate
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    return len(hosts) > 1 and (is_declared or bool(get_status(state, service).separate_hosts))
+
+
+def fetch_catalogs(ring: Ring, state: RingState, service: str) -> dict[str, Catalog]:
+    """Return the catalogs by host. A former leader may have earlier backups on its own disk."""
+    hosts = [choose_host(state, service)]
+    if get_status(state, service).place == HOST_PLACE or has_separate_data(state, service):
+        hosts += [host for host in list_reachable_hosts(state, service) if host not in hosts]
+    return {host: ring.send_to(host, ListServiceBackups(service=service)) for host in hosts}
+
+
+def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
+    if len(catalogs) == 1:
+        return catalogs[0]
+    rows = [row for catalog in catalogs for row in catalog.backups]
+    # The host that has made a backup has the result of its test.
+    by_id = {row.id: row for row in sorted(rows, key=lambda row: row.is_own)}
+    return replace(catalogs[0], backups=sorted(by_id.values(), key=lambda row: row.at))
 
 
 @declare.command("fleet backup", "Back up the fleet's services now", scope="ring")
@@ -99,22 +148,23 @@ def backup(
     for name in services:
         try:
             request = BackUpService(service=name, test=test)
-            statuses.append(ring.send_to(choose_host(state, name), request))
+            hosts = get_status(state, name).separate_hosts or [choose_host(state, name)]
+            replies = [ring.send_to(host, request) for host in hosts]
+            statuses.append(replies[-1])
         except SteadError as error:  # The other services are still worth saving.
             errors.append(error)
     if errors:
         raise joined(errors)
     place = state.fleet.declaration.backups.place
-    show_outcome({"place": place, "services": statuses}, f"saved to {place}", as_json=as_json)
+    outcome = f"saved to {place}" if place else "saved on the services' hosts"
+    show_outcome({"place": place, "services": statuses}, outcome, as_json=as_json)
 
 
 def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_json: bool) -> None:
     catalogs, errors = {}, []
     for name in services:
         try:
-            catalogs[name] = ring.send_to(
-                choose_host(state, name), ListServiceBackups(service=name)
-            )
+            catalogs[name] = merge_catalogs(list(fetch_catalogs(ring, state, name).values()))
         except SteadError as error:  # The other services' backups are still worth listing.
             errors.append(error)
     if not catalogs:
@@ -144,6 +194,13 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
     help="The service whose data is replaced [default: the only one that has data].",
 )
 @click.option(
+    "--host",
+    "hostname",
+    metavar="HOST",
+    help="The host whose data is replaced, if each host of the service has its own "
+    "[default: the host that has made the backup ID].",
+)
+@click.option(
     "--at",
     metavar="TIME|latest",
     help="Restore PostgreSQL to this moment, or other data from the last backup before it. "
@@ -160,6 +217,7 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
 def restore(
     backup_id: str,
     service: str | None,
+    hostname: str | None,
     at: str | None,
     root: str | None,
     *,
@@ -186,7 +244,7 @@ def restore(
     ring = Ring(root)
     state = ring.fetch_state()
     name = choose_restored_service(state, service)
-    host = choose_host(state, name)
+    host = choose_restoring_host(ring, state, name, backup_id, hostname)
     request = RestoreService(
         service=name,
         backup_id=backup_id,
@@ -196,7 +254,10 @@ def restore(
     )
     # A dry run returns the backup or moment that would be restored, for the user to confirm.
     point = ring.send_to(host, replace(request, dry_run=True))
-    steps = [f"replace the data of {name} with {describe_source(point)}", f"restart {name}"]
+    subject = name
+    if has_separate_data(state, name):
+        subject = f"{name} on {state.name_members([host])[0]}"
+    steps = [f"replace the data of {subject} with {describe_source(point)}", f"restart {subject}"]
     confirm_plan(steps, yes=yes)
     if moment is None:  # A newer backup may have been made while the operator was reading.
         request = replace(request, backup_id=point.backup_id)
@@ -212,6 +273,27 @@ def restore(
         show_json({"service": name, **to_plain(point)})
     else:
         say(f"restored {name} from {describe_source(point)}")
+
+
+def choose_restoring_host(
+    ring: Ring, state: RingState, service: str, backup_id: str, hostname: str | None
+) -> str:
+    """Return the named host, or the one that has the backup, or else the one that makes backups."""
+    hosts = {state.name_members([host])[0]: host for host in list_reachable_hosts(state, service)}
+    advice = f"add --host with one of {', '.join(hosts)}"
+    if hostname is not None:
+        if hostname not in hosts:
+            raise NotFoundError(hostname, f"is not a reachable host of {service}", next=advice)
+        return hosts[hostname]
+    is_separate = has_separate_data(state, service)
+    if backup_id and (is_separate or get_status(state, service).place == HOST_PLACE):
+        for host, catalog in fetch_catalogs(ring, state, service).items():
+            rows = [row for row in catalog.backups if row.id.startswith(backup_id)]
+            if any(row.is_own or not is_separate for row in rows):
+                return host
+    if is_separate:
+        raise ConflictError(service, "has other data on each host", next=advice)
+    return choose_host(state, service)
 
 
 def choose_restored_service(state: RingState, service: str | None) -> str:

@@ -49,6 +49,7 @@ from supervisor.model.backups.tasks import (
     Catalog,
     ListBackups,
     NewestBackup,
+    ReadCheckpoint,
     ReadNewestBackup,
     RestorePoint,
     Stage,
@@ -79,11 +80,17 @@ def list_backups(task: ListBackups) -> Catalog:
             complete=snapshot.is_complete,
             test_passed=tests.get(snapshot.id),
             needs_log=snapshot.needs_log,
+            is_own=bool(task.owner) and snapshot.owner == task.owner,
         )
         for snapshot in _list_snapshots(data.open_repository(place))
     ]
     ranges = log_catalog.list_ranges(open_log_repository(data, place).list_entries())
     return Catalog(backups=rows, log_ranges=[(item.since, item.until) for item in ranges])
+
+
+def read_checkpoint(task: ReadCheckpoint) -> int:
+    snapshots = _list_snapshots(open_data_set(task).open_repository(get_place(task)))
+    return max((item.checkpoint for item in snapshots if item.owner == task.owner), default=0)
 
 
 @contextmanager
@@ -203,7 +210,7 @@ def stage(task: Stage) -> RestorePoint | None:
             ServiceArchiveHost(data, place, 0, task.login).save_spool(place)
     repository, log = data.open_repository(place), open_log_repository(data, place)
     snapshots = _list_snapshots(repository)
-    entries = log.list_entries() if task.kind == "postgresql" else []
+    entries = log.list_entries() if task.kind == "postgresql" and not task.is_separate else []
     if (selection := select(task, snapshots, entries)) is None:
         return None
     source = choice.Source(name=place, snapshots=snapshots, log=entries)

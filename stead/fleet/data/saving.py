@@ -20,9 +20,10 @@ from stead.hosts.backups.backup_settings import APPLICATION
 from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_archive.archiver import Archiver, Pace
 from stead.hosts.backups.log_rules import ServerAddress
-from stead.hosts.backups.restic import Repository
+from stead.hosts.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
 from steadlib.errors import NotFoundError
 from supervisor.base import clock
+from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
 # The backup location must have a commit within seconds, because all hosts may be lost at once.
@@ -37,7 +38,7 @@ def back_up(task: BackUp) -> None:
         with record_run(data, is_first=not task.has_data):
             state = data.read_state()
             # Older versions stored another host's time in `saved`, but never its `sequence`.
-            was_used = bool(state.saved and state.sequence)
+            was_used = bool(state.saved and state.sequence) and place != HOST_PLACE
             prepare_repository(data.open_repository(), was_used=was_used)
             package = databases.find_package(task.service, task.group.release)
             packages = {task.kind or APPLICATION: package}
@@ -58,6 +59,8 @@ def back_up(task: BackUp) -> None:
                 test_command=f"stead backup --service {task.service} --test",
                 outdated_advice="if this fleet has been replaced, stop it; otherwise, run "
                 f"stead --on HOST svc accept-data {task.service}",
+                tags=[f"{OWNER_TAG}{task.owner}", f"{CHECKPOINT_TAG}{task.checkpoint}"],
+                saves_packages=place != HOST_PLACE,
             )
             run_steps(subject, test=task.test, is_scheduled=task.is_scheduled)
 

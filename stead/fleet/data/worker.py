@@ -47,6 +47,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
     match task:
         case tasks.BackUp():
             saving.back_up(task)
+        case tasks.ReadCheckpoint():
+            result = restoring.read_checkpoint(task)
         case tasks.ArchiveLog():
             saving.archive_log(task, stop)
         case tasks.ListBackups():

@@ -18,12 +18,18 @@ from msgspec.structs import replace
 
 from stead.hosts.agent.root import ROOT
 from stead.hosts.backups.backup_settings import BackupSettings
-from stead.hosts.backups.data_set import DataSet
+from stead.hosts.backups.data_set import HOST_BACKUPS_DIR, DataSet
+from stead.hosts.backups.local_keys import generate_key
 from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_rules import ServerAddress
 from stead.hosts.backups.programs import ProgramRunner
 from steadlib.files import make_dirs
-from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
+from supervisor.model.backups.backup_state import (
+    CREDENTIALS_FILE,
+    HOST_PLACE,
+    KEY_FILE,
+    SSH_KEY_FILE,
+)
 from supervisor.model.backups.tasks import Access, SavedGroup, ServerLogin, Task, get_private_dir
 
 
@@ -43,15 +49,28 @@ def open_data_set(task: Task[Any], directory: Path | None = None) -> DataSet:
         data = DataSet(name=name, directory=directory, servers={task.kind: name})
     else:  # Any other service's data directory is saved as it is.
         data = DataSet(name=name, directory=directory, files_service=name)
+    if task.is_separate:
+        data = replace(data, owner=task.owner)
     if task.location is not None:
+        is_on_host = task.location.place == HOST_PLACE
         access = msgspec.json.decode(task.location.access, type=Access)
-        data.access_file(KEY_FILE, task.location.key)
+        data.access_file(KEY_FILE, provide_host_key(data) if is_on_host else task.location.key)
         data.access_file(CREDENTIALS_FILE, json.dumps(access.credentials))
         if access.sftp is not None:
             data.access_file(SSH_KEY_FILE, access.sftp.private_key)
             config = msgspec.structs.asdict(access.sftp.server)
             data.configure_sftp(config, access.sftp.host_keys)
     return data
+
+
+def provide_host_key(data: DataSet) -> str:
+    """Return the key of the backups on this host. It stays beside them, so nobody must keep it."""
+    name = f"{HOST_BACKUPS_DIR}/key"
+    if not data.access_file(name):
+        with data.lock():  # Another worker may be creating it too.
+            make_dirs(data.directory / HOST_BACKUPS_DIR, mode=0o700)
+            data.access_file(name, data.access_file(name) or generate_key())
+    return data.access_file(name)
 
 
 def get_place(task: Task[Any]) -> str:

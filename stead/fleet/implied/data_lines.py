@@ -4,21 +4,57 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from hart.runtime.local_files import describe_split
+from stead.fleet.backups.plan import list_services_with_data, name_package
 from stead.fleet.implied.settings import Inputs
 from stead.fleet.missing_lines import MissingLine
+from stead.fleet.placement import place_services
+from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.model.spec.spec import Topology
 
 
 def find_data_lines(inputs: Inputs) -> Iterator[MissingLine]:
-    """Yield a line for each site whose visitors would see other files on each of its hosts."""
-    for name, service in inputs.fleet.services.items():
-        site, needs, count = service.site, inputs.needs.get(name), len(inputs.hosts[name])
-        has_files = needs is not None and needs.local_files
-        if has_files and site.domains and count > 1 and not service.data.is_separate:
-            yield MissingLine(
-                table=f"service.{name}",
-                line="separate-data = true",
-                reason=f"{name} {describe_split(inputs.needs[name].local_files, count)}",
-                alternative="give it a role with one host, or store the data in a database server "
-                "or an object store",
-            )
+    """Yield a line for each service that would keep different data on each of its hosts."""
+    fleet = replace(inputs.fleet, needs=dict(inputs.needs))
+    for name in list_services_with_data(fleet, inputs.state):
+        count, package = _count_hosts(inputs, name), name_package(fleet, name)
+        if count < 2 or fleet.services[name].data.is_separate or _may_replicate(inputs, name):
+            continue
+        paths = inputs.needs[name].local_files if name in inputs.needs else ()
+        alternative = "store the data in a database server or an object store"
+        if package == "postgresql":
+            alternative = 'replicate it with topology = "leader"'
+        elif package in DATA_SERVERS:
+            alternative = "set disposable-data = true if it is only a cache"
+        elif not paths and not _is_growing(inputs, name):
+            continue  # Files that the package does not declare may only be a cache.
+        yield MissingLine(
+            table=f"service.{name}",
+            line="separate-data = true",
+            reason=f"{name} {describe_split(paths or ['its data directory'], count)}",
+            alternative=f"give it a role with one host, or {alternative}",
+        )
+
+
+def _count_hosts(inputs: Inputs, name: str) -> int:
+    """Return the number of a service's hosts. An AWS role has a second one during a replacement."""
+    fleet, roles = inputs.fleet, inputs.fleet.services[name].roles
+    if aws_roles := fleet.aws_roles.keys() & roles:
+        return len(fleet.list_hosts(roles)) + sum(fleet.aws_roles[role].hosts for role in aws_roles)
+    return len(inputs.hosts[name])
+
+
+def _may_replicate(inputs: Inputs, name: str) -> bool:
+    service, package = inputs.fleet.services[name], name_package(inputs.fleet, name)
+    if package in HOST_BOUND_PACKAGES:
+        return True
+    # Every member of a site serves visitors, and Stead's Redis and MariaDB follow no leader.
+    is_independent = bool(service.site.domains) or package in ("redis", "mariadb")
+    return service.spec.topology is Topology.LEADER and not is_independent
+
+
+def _is_growing(inputs: Inputs, name: str) -> bool:
+    """Return whether a service that has had one host gets more."""
+    return len(place_services(inputs.state.fleet.declaration, inputs.state).get(name, ())) == 1

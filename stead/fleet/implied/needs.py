@@ -10,6 +10,7 @@ from __future__ import annotations
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.redis_durability import REDIS
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.placement import place_services
 from stead.fleet.ring import Ring, RingState
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import FORMAT
@@ -23,7 +24,9 @@ def fetch_needs(
     """Return the needs by service. A package that cannot be read keeps its earlier ones."""
     earlier = state.fleet.declaration.needs
     # An older supervisor cannot read needs, and a file that implies nothing can do without them.
-    if state.fleet.format < FORMAT or not (earlier or _may_imply_settings(fleet, declaration)):
+    may_split_data = any(len(hosts) > 1 for hosts in place_services(declaration, state).values())
+    is_needed = earlier or may_split_data or _may_imply_settings(fleet, declaration)
+    if state.fleet.format < FORMAT or not is_needed:
         return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}
     drafts = {

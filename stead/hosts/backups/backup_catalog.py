@@ -43,6 +43,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     `id` is the same in every repository. restic names a snapshot anew when it copies or tags it,
     and `stored_id` is then its name in this repository. A backup that `needs_log` has no dump of
     PostgreSQL, which must be restored from the log archive.
+
+    In a fleet, `owner` names one host's copy of the data, and `checkpoint` dates that copy.
     """
 
     id: str
@@ -55,6 +57,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     needs_log: bool = False
     is_scheduled: bool = False
     stored_id: str = ""
+    owner: str = ""
+    checkpoint: int = 0
 
     @property
     def restic_id(self) -> str:

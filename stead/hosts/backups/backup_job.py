@@ -101,6 +101,8 @@ class Subject(Struct, frozen=True, kw_only=True):
         archives_log: Whether an archiver is meant to save PostgreSQL's log.
         test_command: The command that repeats a restore test.
         outdated_advice: What to do if another host has restored the data.
+        tags: Further tags for the backup.
+        saves_packages: Whether the backup includes the archives of the packages.
     """
 
     data: DataSet
@@ -111,6 +113,8 @@ class Subject(Struct, frozen=True, kw_only=True):
     archives_log: bool
     test_command: str
     outdated_advice: str
+    tags: Sequence[str] = ()
+    saves_packages: bool = True
 
 
 @contextmanager
@@ -133,7 +137,7 @@ def run_steps(subject: Subject, *, test: bool, is_scheduled: bool) -> None:
     backup_repository.unlock()
     may_test = not is_scheduled or state.may_schedule_test(clock.wall())
     test = test or (may_test and state.needs_test(clock.wall()))
-    tags = [SCHEDULED_TAG] if is_scheduled else []
+    tags = [*subject.tags, SCHEDULED_TAG] if is_scheduled else [*subject.tags]
     if is_scheduled and not test and subject.archives_log:
         log = subject.archive.read_state()
         if state.can_omit_dump(log, subject.generation, clock.wall()):
@@ -267,9 +271,10 @@ def save_backup(
         writer = f"{socket.gethostname()}@{configured_at:.0f}"
         folders = list(map(Path, settings.folders.values()))
         excluded = [folder / name for folder in folders for name in NON_DATA_ENTRIES]
+        packages = subject.packages.values() if subject.saves_packages else ()
         unreadable_paths = backup_repository.save(
             data.name,
-            [copies_dir, kept_packages.keep(data, subject.packages.values()), *folders],
+            [copies_dir, kept_packages.keep(data, packages), *folders],
             writer=writer,
             generation=subject.generation,
             exclude=excluded,
@@ -420,7 +425,8 @@ def test_restore(subject: Subject, source: Repository, backup_id: str) -> None:
         with ExitStack() as cleanup:
             cleanup.callback(area.discard)  # On a full disk, this makes room for the result.
             differences = area.stage(source, backup_id, say=say).differences
-            differences = differences or _test_log(area, subject.archive)
+            if not differences and subject.archives_log:
+                differences = _test_log(area, subject.archive)
     except OSError:
         record_result(has_passed=False)
         raise

@@ -12,7 +12,7 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -23,15 +23,18 @@ from stead.hosts.agent.root import ROOT
 from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.data_directory import DataDirectory
 from stead.hosts.backups.restic import Repository
-from steadlib.errors import NotFoundError
-from steadlib.files import write_atomic
+from steadlib.errors import SteadError
+from steadlib.files import make_dirs, write_atomic
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
+    HOST_PLACE,
     KEY_FILE,
     SSH_KEY_FILE,
     STATE_FILE,
     BackupState,
 )
+
+HOST_BACKUPS_DIR: Final = "backups"  # It has the repository of HOST_PLACE, and its key.
 
 
 class DataSet(Struct, frozen=True, kw_only=True):
@@ -42,12 +45,14 @@ class DataSet(Struct, frozen=True, kw_only=True):
         directory: The root-only directory with the key, the state and any temporary copies.
         files_service: The service whose data directory is saved as it is, if there is one.
         servers: The name that a database server of each kind, such as "redis", would have.
+        owner: The tag of this host's backups, if other hosts' data shares the repository.
     """
 
     name: str
     directory: Path
     files_service: str = ""
     servers: Mapping[str, str] = {}
+    owner: str = ""
 
     @property
     def services(self) -> list[str]:
@@ -86,12 +91,17 @@ class DataSet(Struct, frozen=True, kw_only=True):
         """Return the restic repository at a location, by default the configured one."""
         if place is None:
             place = self.read_state().place
+        if place == HOST_PLACE:
+            address = str(self.directory / HOST_BACKUPS_DIR / "repository")
+        else:
+            address = BackupPlace.parse(place).get_repository_address(self.name)
         return Repository(
             program=find_restic(),
-            address=BackupPlace.parse(place).get_repository_address(self.name),
+            address=address,
             password=self.access_file(KEY_FILE),
             project_dir=self.directory,
             credentials=json.loads(self.access_file(CREDENTIALS_FILE) or "{}"),
+            owner=self.owner,
         )
 
     def configure_sftp(self, config: Mapping[str, str], host_keys: Sequence[str]) -> None:
@@ -115,6 +125,21 @@ def find_restic() -> Path:
         return package.path / "bin/restic"
     if program := shutil.which("restic"):
         return Path(program)
-    raise NotFoundError(
-        "restic", "is not installed", next="install Stead with install.sh, or install restic"
-    )
+    try:
+        return download_restic()
+    except SteadError as error:
+        error.cause += "; restic is not installed, so it had to be downloaded"
+        error.next = "install Stead with install.sh, or install restic"
+        raise
+
+
+def download_restic() -> Path:
+    """Return conda-forge's restic, which is downloaded on its first use."""
+    from stead.bundle import tools  # This import is slow.
+
+    directory = ROOT.path / "cache" / "tools"
+    make_dirs(directory, mode=0o755)
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # Each service has its own worker.
+        tool = tools.provide_tool("restic", tools.find_machine(), directory, ROOT.sources)
+    return tool / "bin/restic"

@@ -10,9 +10,11 @@ from __future__ import annotations
 import json
 import os
 import re
+import tempfile
+import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final
@@ -20,19 +22,27 @@ from typing import Any, Final
 from stead.hosts.backups.backup_catalog import Snapshot, sort_snapshots
 from stead.hosts.backups.programs import DiskGuard, run_guarded
 from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
+from steadlib.files import make_dirs
 from steadlib.linux.program import ProgramResult
+from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import REPAIR_ADVICE
 
 EXIT_INCOMPLETE: Final = 3
 EXIT_NO_REPOSITORY: Final = 10  # Added in restic 0.17.
+EXIT_LOCKED: Final = 11  # Added in restic 0.17.
 EXIT_WRONG_KEY: Final = 12  # Added in restic 0.17.1.
 # Without a timeout, restic retries an unreachable bucket for many minutes.
 QUERY_TIMEOUT_S: Final = 90.0
+# Another host may be backing up to a shared repository, or pruning it.
+LOCK_WAIT_S: Final = 3600.0
+LOCK_POLL_S: Final = 5.0
 SEQUENCE_TAG: Final = "sequence="
 WRITER_TAG: Final = "writer="
 GENERATION_TAG: Final = "generation="
 STARTED_TAG: Final = "started="
+OWNER_TAG: Final = "owner="
+CHECKPOINT_TAG: Final = "checkpoint="
 INCOMPLETE_TAG: Final = "incomplete"
 NEEDS_LOG_TAG: Final = "needs-log"
 SCHEDULED_TAG: Final = "scheduled"
@@ -48,7 +58,8 @@ class Repository:
     """A restic repository.
 
     `project_dir` is the project's directory on this host. `credentials` holds the environment
-    variables that give access to a bucket.
+    variables that give access to a bucket. If `owner` is set, other hosts save their own data in
+    the same repository, and only this owner's backups are listed.
     """
 
     program: Path
@@ -56,6 +67,7 @@ class Repository:
     password: str
     project_dir: Path
     credentials: Mapping[str, str] = field(default_factory=dict)
+    owner: str = ""
     _restic_ids: dict[str, str] = field(default_factory=dict, init=False, compare=False)
     _paths: dict[str, list[str]] = field(default_factory=dict, init=False, compare=False)
 
@@ -81,13 +93,18 @@ class Repository:
             "RESTIC_PASSWORD": self.password,
             **self.credentials,
         }
-        result = run_guarded(
-            [str(self.program), *options, *args],
-            env=env,
-            guard=guard,
-            timeout_s=deadline_s,
-            **streams,
-        )
+        if self.owner and args[0] != "snapshots":  # Another host's prune would look like damage.
+            args = tuple(argument for argument in args if argument != "--no-lock")
+        for _ in poll_until(time.monotonic() + LOCK_WAIT_S, LOCK_POLL_S):
+            result = run_guarded(
+                [str(self.program), *options, *args],
+                env=env,
+                guard=guard,
+                timeout_s=deadline_s,
+                **streams,
+            )
+            if not (self.owner and is_locked(result)):
+                break
         is_incomplete_backup = args[0] == "backup" and result.code == EXIT_INCOMPLETE
         if not result.ok and not is_incomplete_backup:
             location = self.address.replace("sftp:backups:", "")
@@ -101,7 +118,7 @@ class Repository:
         snapshots = sort_snapshots(map(read_snapshot, rows), clock.wall())
         self._restic_ids.update({snapshot.id: snapshot.restic_id for snapshot in snapshots})
         self._paths.update({row["short_id"]: row["paths"] for row in rows})
-        return snapshots
+        return [snapshot for snapshot in snapshots if self.owner in ("", snapshot.owner)]
 
     def find_saved_dir(self, snapshot: Snapshot) -> Path:
         """Return the private directory of the host that has made a listed backup."""
@@ -136,7 +153,23 @@ class Repository:
         try:
             self.list_snapshots()
         except NotFoundError:
-            self.run("init", deadline_s=QUERY_TIMEOUT_S)
+            if self.owner and self.is_local:
+                self._create_atomically()
+            else:
+                self.run("init", deadline_s=QUERY_TIMEOUT_S)
+
+    def _create_atomically(self) -> None:
+        """Create a directory's repository. Two hosts at once would overwrite each other's keys."""
+        path = Path(self.address)
+        make_dirs(path.parent, mode=0o700)
+        with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as directory:
+            draft = Path(directory, path.name)
+            replace(self, address=str(draft)).run("init", deadline_s=QUERY_TIMEOUT_S)
+            try:
+                draft.rename(path)
+            except OSError:
+                if not (path / "config").exists():
+                    raise
 
     def save(
         self,
@@ -226,6 +259,12 @@ def list_label_options(target: Path) -> list[str]:
     return []
 
 
+def is_locked(result: ProgramResult) -> bool:
+    """Return whether restic has failed because of a lock. Before 0.17, only its text says so."""
+    has_message = not result.ok and b"repository is already locked" in result.error_output
+    return result.code == EXIT_LOCKED or has_message
+
+
 def has_vanished(path: str) -> bool:
     """Return whether a path no longer exists, as opposed to being inaccessible."""
     try:
@@ -240,7 +279,6 @@ def has_vanished(path: str) -> bool:
 
 def read_snapshot(row: Mapping[str, Any]) -> Snapshot:
     tags = row.get("tags") or ()
-    writer = next((tag.removeprefix(WRITER_TAG) for tag in tags if tag.startswith(WRITER_TAG)), "")
     original_id = (row.get("original") or "")[: len(row["short_id"])]
     return Snapshot(
         id=original_id or row["short_id"],
@@ -250,10 +288,16 @@ def read_snapshot(row: Mapping[str, Any]) -> Snapshot:
         at=datetime.fromisoformat(row["time"]).timestamp(),
         sequence=read_number(tags, SEQUENCE_TAG),
         started_at=read_number(tags, STARTED_TAG),
-        writer=writer,
+        writer=read_text(tags, WRITER_TAG),
+        owner=read_text(tags, OWNER_TAG),
+        checkpoint=read_number(tags, CHECKPOINT_TAG),
         generation=read_number(tags, GENERATION_TAG),
         is_complete=INCOMPLETE_TAG not in tags,
     )
+
+
+def read_text(tags: Iterable[str], prefix: str) -> str:
+    return next((tag.removeprefix(prefix) for tag in tags if tag.startswith(prefix)), "")
 
 
 def read_number(tags: Iterable[str], prefix: str) -> int:

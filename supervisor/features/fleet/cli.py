@@ -32,7 +32,7 @@ from supervisor.features.fleet.messages import (
     GetFleet,
     GetFleetStatus,
 )
-from supervisor.model.backups.backup_state import describe_age
+from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")
 NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
@@ -166,9 +166,10 @@ def show_groups(reply: FleetStatus, *, is_drift_explained: bool) -> None:
 
 def describe_backups(status: DataStatus, now_s: float) -> str:
     if not status.saved:
-        return "its data has no backup"
+        return "its first backup is pending" if status.backup_host else "its data has no backup"
     tested = describe_age(status.tested, now_s) if status.tested else "never"
-    return f"backed up {describe_age(status.saved, now_s)}; last restore test: {tested}"
+    place = " on its own host" if status.place == HOST_PLACE else ""
+    return f"backed up {describe_age(status.saved, now_s)}{place}; last restore test: {tested}"
 
 
 @declare.command(
@@ -184,7 +185,8 @@ def accept_data(service: str, root: str | None, *, as_json: bool) -> None:
     """Let SERVICE start with the data directory that this host has, even if that is empty.
 
     A service that has had data waits for this command if no reachable host and no backup has its
-    current data. A former host that returns later does not start with its own copy.
+    current data, or if its directory has been emptied or is older than its own backups. A former
+    host that returns later does not start with its own copy.
 
     Example:  stead --on db2 svc accept-data db
     """

@@ -35,13 +35,13 @@ class FleetSymptoms(SymptomSource):
     def _list_data_problems(self) -> Iterator[Symptom]:
         """Yield the services of this host that lack their data, or a recent backup."""
         host, keeper = self._host, self._host.parts[DataKeeper]
-        backed_up = keeper.read_declaration().backups.services
+        declared = keeper.read_declaration().services
         for name, service in host.services.items():
             group, obstacle = service.spec.service_group, keeper.find_obstacle(service)
             if obstacle is not None and obstacle.needs_operator and service.spec.should_run:
                 reason = f"{name} {obstacle.reason}"
                 yield build_join_symptom(host.sys.hostname, group, reason, obstacle.next_step)
-            status = keeper.build_status(name) if name in backed_up else None
+            status = keeper.build_status(name) if name in declared else None
             if (
                 status is not None
                 and status.problem

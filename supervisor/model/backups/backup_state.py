@@ -19,6 +19,8 @@ STATE_FILE: Final = "backup.json"
 KEY_FILE: Final = "backup.key"
 CREDENTIALS_FILE: Final = "credentials.json"
 SSH_KEY_FILE: Final = "id_ed25519"
+# The place of a fleet's backups that have no location: each host's private directory of a service.
+HOST_PLACE: Final = "file:host"
 DAY_S: Final = 86_400.0
 # A backup is overdue after one more interval of its schedule, but within these limits.
 BACKUP_GRACE_MIN_S: Final = 240.0

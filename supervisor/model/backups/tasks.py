@@ -87,6 +87,8 @@ class Task(Struct, Generic[Result_co], frozen=True, kw_only=True, tag_field="tas
     service: str
     kind: str = ""  # The kind of database server, such as "redis", or "" for plain files.
     location: Location | None = None
+    owner: str = ""  # The name of this host's copy of the data, with which its backups are tagged.
+    is_separate: bool = False  # Whether the backups of other owners are to be ignored.
 
     @classmethod
     def read_result(cls, value: object) -> Result_co:
@@ -107,6 +109,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     """Create a backup. The times are the group's, whose last backup another host may have made."""
 
     generation: int
+    checkpoint: int
     group: SavedGroup
     has_data: bool
     is_scheduled: bool
@@ -116,6 +119,10 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     tested: float = 0.0
     dumped: float = 0.0
     login: ServerLogin | None = None
+
+
+class ReadCheckpoint(Task[int], frozen=True, kw_only=True):
+    """Return the highest checkpoint among the owner's backups, or 0 if it has none."""
 
 
 class ArchiveLog(Task[None], frozen=True, kw_only=True):
@@ -133,6 +140,7 @@ class BackupRow(Struct, frozen=True, kw_only=True):
     complete: bool
     test_passed: bool | None
     needs_log: bool
+    is_own: bool = False  # Whether it is a backup of the responding host's copy of the data.
 
 
 class Catalog(Struct, frozen=True, kw_only=True):
@@ -239,6 +247,7 @@ class FetchCopy(Task[None], frozen=True, kw_only=True):
 
 AnyTask = (
     BackUp
+    | ReadCheckpoint
     | ArchiveLog
     | ListBackups
     | ReadNewestBackup

@@ -26,19 +26,18 @@ from tests.support.sim.fleet.data_worker import (
     LOCATION,
     get_data_dir,
     list_data,
-    simulating_data_worker,
 )
 from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
 
 pytestmark = pytest.mark.simulation
 fleet, environ = fleet_files.fleet, fleet_files.environ
+SEPARATE = {"separate-data": True}
 
 
 @pytest.fixture
 def worker(fleet, environ):
     environ |= BACKUP_KEY
-    with simulating_data_worker(fleet) as worker:
-        yield worker
+    return fleet.data_worker
 
 
 def render(hosts, settings=None, **services):
@@ -249,14 +248,14 @@ def test_one_of_several_new_hosts_gets_the_data(fleet, worker):
     first, *others = *fleet.hosts, add_host(fleet)
     place(fleet, first)
     write(fleet, first, "1")
-    place(fleet, *others)
+    place(fleet, *others, **SEPARATE)
     assert sorted(len(list_data(host, "db")) for host in others) == [0, 1]
 
 
 @pytest.mark.parametrize("next_step", ["move", "move back", "lose"])
 def test_a_former_member_no_longer_has_the_current_data(fleet, worker, next_step):
     former, current, new = *fleet.hosts, add_host(fleet)
-    place(fleet, former, current)
+    place(fleet, former, current, **SEPARATE)
     write(fleet, former, "1")
     place(fleet, current)
     write(fleet, current, "2")
@@ -316,20 +315,11 @@ def test_a_replaced_directory_is_restored_and_the_former_one_is_outdated(fleet, 
     assert list_data(host, "db") == {"1", "2"}
 
 
-def test_a_service_with_separate_data_is_restored_only_by_an_id(fleet, worker):
-    place(fleet, *fleet.hosts, **{"separate-data": True})
-    write(fleet, fleet.hosts[0], "1")
-    codes = {host.stead("fleet", "restore", "--yes").returncode for host in fleet.hosts}
-    assert ConflictError.exit_code in codes
-    assert 0 not in codes
-
-
 @pytest.mark.parametrize(
     ("service", "settings"),
     [
         ({}, {"name": "shop", "backup-to": "gs://bucket"}),
         ({}, {"backup-to": LOCATION}),
-        ({}, {"name": "shop", "backup-at": "@daily"}),
         ({}, {"name": "shop", "backup-to": LOCATION, "backup-at": "3:30"}),
         ({"data-from": "web"}, {}),
         ({"data-from": "old", "disposable-data": True}, {}),
@@ -366,23 +356,6 @@ def test_an_emptied_service_with_backups_waits_for_a_decision(fleet, worker, rem
     reboot()
     assert host.serves("db")
     assert list_data(host, "db") == names
-
-
-def test_a_start_in_an_emptied_directory_without_backups_is_reported(fleet, worker):
-    apply(fleet, start_with_data(fleet).replace(f'backup-to = "{LOCATION}"', ""), "--yes")
-    host = fleet.hosts[1]
-
-    def count_reports_after_start():
-        assert host.stead("svc", "start", "db").returncode == 0
-        entries = json.loads(host.stead("why", "db", "--json").stdout)
-        return sum("starts empty" in entry["because"] for entry in entries)
-
-    host.stead("svc", "stop", "db")
-    assert count_reports_after_start() == 0
-    host.stead("svc", "stop", "db")
-    for path in get_data_dir(host, "db").iterdir():
-        path.unlink()
-    assert count_reports_after_start() == 1
 
 
 def test_the_plan_promises_no_restore_from_a_former_location(fleet, worker):

@@ -13,7 +13,6 @@ from tests.support.sim.fleet.data_worker import (
     LOCATION,
     get_data_dir,
     list_data,
-    simulating_data_worker,
 )
 from tests.support.sim.fleet.fleet_files import apply, environ
 from tests.support.sim.fleet.instances import (
@@ -55,8 +54,7 @@ def worker(fleet, environ):
     environ |= BACKUP_KEY
     # A service whose init hook reads this variable copies its data from the leader.
     fleet.publish("t/db/2", {"hooks/init": "#!/bin/sh\n# $GROUP_FOUNDER\n"})
-    with simulating_data_worker(fleet) as worker:
-        yield worker
+    return fleet.data_worker
 
 
 class Stack:

@@ -1,7 +1,9 @@
 """Decide which host backs up a fleet's service, when it does, and what is wrong with the backups.
 
+- A service is backed up to the file's location. Without one, its data is backed up on its hosts,
+  unless the file declines that. Those backups have no secrets, no packages and no log archive.
 - The *responsible* host is the group's leader, or else the serving member with the lowest ID. A
-  group is therefore backed up once.
+  group is therefore backed up once. If each member has separate data, each is responsible.
 - A backup is due on the schedule, and as soon as the last one lacks the current generation of the
   data, a secret or the running release. If the location is a directory, a backup is also due when
   another host has made the last one.
@@ -23,8 +25,14 @@ from msgspec.structs import replace
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule, due_after
 from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core.data_reports import BackupReport
-from supervisor.features.fleet.core.declaration import DeclaredBackups
-from supervisor.model.backups.backup_state import BackupState, is_in_future
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredBackups, DeclaredData
+from supervisor.features.fleet.core.releases import is_bundled
+from supervisor.model.backups.backup_state import (
+    BACKUP_GRACE_MIN_S,
+    HOST_PLACE,
+    BackupState,
+    is_in_future,
+)
 
 PROBLEM_MAX: Final = 600  # A host publishes the problems of all its services in one fact.
 # A service's key and the access to the location are secrets of a group that has no members.
@@ -44,6 +52,17 @@ def get_reading_service(group: str) -> str:
     """Return the service for which a host needs a group's secrets."""
     service, _, name = group.partition(".")
     return name if service == KEYS_SERVICE else service
+
+
+def choose_place(declaration: Declaration, service: str, *, has_data: bool) -> str:
+    """Return where a service is backed up, or "" if it is not."""
+    backups, declared = declaration.backups, declaration.services.get(service)
+    if service in backups.services:
+        return backups.place
+    if backups.is_declined or declared is None or not has_data:
+        return ""
+    is_disposable = declaration.data.get(service, DeclaredData()).is_disposable
+    return "" if is_disposable or is_bundled(declared.parse().ident) else HOST_PLACE
 
 
 def choose_schedule(backups: DeclaredBackups, service: str) -> Schedule:
@@ -83,7 +102,9 @@ def find_due_time(
     """Return the Unix time of the next backup."""
     state = report.state
     is_behind = (state.generation, report.settings_digest) != (generation, settings_digest)
-    if is_behind or not state.saved or is_in_future(state.saved, now_s):
+    # A restart of the service may have made the last run fail, or have interrupted its test.
+    is_unfinished = bool(state.problem) or not (state.saved and state.tested)
+    if is_behind or is_unfinished or is_in_future(state.saved, now_s):
         return now_s
     return due_after(schedule, state.saved)
 
@@ -96,6 +117,11 @@ def summarize_state(state: BackupState) -> BackupState:
 
 
 def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:
+    if report.state.place == HOST_PLACE:
+        # The data of a stopped service does not change, and one that has just started catches up.
+        is_catching_up = now_s - report.responsible_since < BACKUP_GRACE_MIN_S
+        if not report.is_responsible or (is_catching_up and not report.state.problem):
+            return ""
     if warning := report.state.get_warning(schedule, now_s):
         return warning
     return f"PostgreSQL's log is not archived: {report.log_problem}" if report.log_problem else ""

@@ -5,6 +5,9 @@ or accepted empty start begins a later one. A host *holds* the generation of its
 
 Every host of a fleet stores and publishes the latest generation that it *knows*, also of services
 that it does not run. The ring therefore remembers that a service had data after its hosts are lost.
+
+A *checkpoint* dates a data directory within its generation. It advances before each backup, so a
+directory that has returned to an earlier state is behind its own backups.
 """
 
 from __future__ import annotations
@@ -17,6 +20,8 @@ from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.generations import choose_next_generation
 
 FACT_PREFIX: Final = "data/"
+# This begins the token of a generation whose data does not continue that of the one before.
+REPLACED_PREFIX: Final = "replaced-"
 Number = Annotated[int, Meta(ge=0, le=2**50)]
 Text = Annotated[str, Meta(max_length=1000)]
 
@@ -34,6 +39,11 @@ class Generation(Struct, frozen=True, order=True, omit_defaults=True):
     token: Text = ""
     origin: Text = ""
 
+    @property
+    def is_replacement(self) -> bool:
+        """Whether it began with a restore or an accepted loss, and not with a move."""
+        return self.token.startswith(REPLACED_PREFIX)
+
 
 FIRST_GENERATION: Final = Generation()
 
@@ -41,6 +51,16 @@ FIRST_GENERATION: Final = Generation()
 def choose_next_number(known: Generation | None, stored_number: int, now_s: float) -> int:
     """Return a number above those that the ring and the backup location know."""
     return choose_next_generation([stored_number, (known or FIRST_GENERATION).number], now_s)
+
+
+class Checkpoint(Struct, frozen=True, omit_defaults=True):
+    """A checkpoint. `owner` is a random name for one host's copy of the data."""
+
+    owner: str = ""
+    number: int = 0
+
+    def is_behind(self, other: Checkpoint) -> bool:
+        return self.owner == other.owner and self.number < other.number
 
 
 class CopyRequest(Struct, frozen=True, kw_only=True):
@@ -67,6 +87,8 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     state: BackupState
     is_responsible: bool = False
+    responsible_since: int = 0  # A Unix time.
+    is_separate: bool = False  # Whether these backups have only this host's own data.
     settings_digest: str = ""  # This identifies the secrets and the release in the last backup.
     log_problem: str = ""
 
@@ -102,6 +124,8 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         known: The latest generation, or None if the service has never had data.
         held: The generation of the data directory, if the service has started with it here.
         inode: The data directory's inode at that time, if the directory cannot be marked.
+        checkpoint: That of the data directory, for the case that it cannot be marked.
+        latest_checkpoint: The latest one that this host has given out or has found in a backup.
         has_had_files: Whether the directory has been seen with files since it last started empty.
         is_retired: Whether the service has left this host, and has continued on another one.
         staged: The token of the staged copy, once that is complete.
@@ -113,6 +137,8 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     known: Generation | None = None
     held: Generation | None = None
     inode: int = 0
+    checkpoint: Checkpoint = Checkpoint()
+    latest_checkpoint: Checkpoint = Checkpoint()
     has_had_files: bool = False
     is_retired: bool = False
     staged: str = ""
@@ -138,6 +164,8 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     Attributes:
         holders: The IDs of the members that have the current data.
         backup_host: The ID of the member that makes the backups, if it is reachable.
+        separate_hosts: The IDs of the reachable members that each back up their own data.
+        place: Where the backups are stored, or "" if there are none.
         problem: Why the backups cannot be relied on, or "".
     """
 
@@ -147,6 +175,8 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     origin: str = ""
     holders: list[str] = []
     backup_host: str = ""
+    separate_hosts: list[str] = []
+    place: str = ""
     saved: float = 0.0
     tested: float = 0.0
     problem: str = ""

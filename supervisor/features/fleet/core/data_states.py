@@ -9,6 +9,7 @@ A new instance gets the data from a live member if there is one, and otherwise f
 - A group's data is *replicated* if its members copy it from their leader by themselves. The
   *founder* is a leader all of whose fellow members are empty.
 - It is *separate* if each instance has its own, so that no instance's data outdates another's.
+- A directory that is behind its own backups has been *reverted*, as by a disk's snapshot.
 - For a later major version of PostgreSQL, all holders stop, and the last primary *converts* its
   data into the next generation. That is the member with the highest *timeline*.
 """
@@ -23,6 +24,7 @@ from msgspec import Struct
 from supervisor.features.fleet.core.data_reports import Generation
 
 SQL_SERVERS: Final = ("postgresql", "mariadb")
+DATA_SERVERS: Final = (*SQL_SERVERS, "redis")
 # The data of these packages names its host, so it is never moved or restored unasked.
 HOST_BOUND_PACKAGES: Final = ("etcd", "rabbitmq")
 
@@ -50,6 +52,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     has_several_hosts: bool = False  # Whether the file allows more than one instance.
     declares_separate_data: bool = False
     has_backups: bool = False  # Whether the file has a backup location for it.
+    has_host_backups: bool = False  # Whether this host has backups of it on its own disk.
     restores_itself: bool = False  # Whether its configuration names a backup for its own hooks.
     is_host_bound: bool = False
     # The ring:
@@ -67,6 +70,8 @@ class Situation(Struct, frozen=True, kw_only=True):
     is_unmarked: bool = False  # Whether the directory could name its generation, but does not.
     has_same_directory: bool = False  # Whether the service has last run in this very directory.
     has_had_files: bool = False  # Whether this host has seen files in that directory.
+    is_behind_backups: bool = False
+    is_uncompared: bool = False  # Whether the location may have backups that this host forgot.
     staged: str = ""
     has_begun_move: bool = False
     has_found_no_backup: bool = False
@@ -76,6 +81,11 @@ class Situation(Struct, frozen=True, kw_only=True):
     @property
     def is_separate(self) -> bool:
         return self.has_several_hosts and not self.is_replicated
+
+    @property
+    def can_be_reverted(self) -> bool:
+        """Whether the directory is the only copy. A replica catches up with its group instead."""
+        return not (self.is_replicated and self.has_several_hosts)
 
     @property
     def reachable_holders(self) -> list[Holder]:
@@ -107,10 +117,21 @@ class Verdict(Enum):
     LOST = auto()
     UNKNOWN_DATA = auto()  # The directory has data that may be outdated, or the best there is.
     EMPTIED = auto()  # Either the service or an accident has deleted all of its files.
+    COMPARE = auto()  # Find out whether the location has newer backups of this directory.
+    REVERTED = auto()
     SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
 
 
 def decide(seen: Situation) -> Verdict:
+    verdict = _decide_by_generation(seen)
+    if verdict is not Verdict.START or seen.is_running or not seen.can_be_reverted:
+        return verdict
+    if seen.is_behind_backups:
+        return Verdict.REVERTED
+    return Verdict.COMPARE if seen.has_backups and seen.is_uncompared else Verdict.START
+
+
+def _decide_by_generation(seen: Situation) -> Verdict:
     known = seen.known
     if known is not None and seen.staged and seen.staged == known.token and seen.held != known:
         return Verdict.SWITCH
@@ -122,14 +143,14 @@ def decide(seen: Situation) -> Verdict:
         return _decide_for_replica(seen)
     if not is_outdated(seen) and not _lacks_data(seen):
         # A restore could bring back files that the service has deleted, such as finished jobs.
-        is_doubtful = is_emptied(seen) and seen.has_backups and not seen.is_running
-        return Verdict.EMPTIED if is_doubtful else Verdict.START
+        return Verdict.EMPTIED if is_emptied(seen) and not seen.is_running else Verdict.START
     if not seen.is_assigned:
         return Verdict.SUPERSEDED
     if known is None:
         return _decide_for_first_start(seen)
     if seen.is_separate and seen.has_staying_holder and _may_begin_empty(seen):
-        return Verdict.START
+        has_lost_files = seen.is_empty and seen.has_had_files and not seen.is_retired
+        return Verdict.EMPTIED if has_lost_files else Verdict.START
     return Verdict.FETCH if seen.source is not None else _decide_without_source(seen)
 
 

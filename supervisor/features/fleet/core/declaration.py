@@ -131,12 +131,14 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Where and when a fleet is backed up.
 
     Attributes:
-        place: The directory of the fleet at the backup location. Empty disables backups.
+        place: The directory of the fleet at the backup location. If it is empty, each host
+            keeps the backups of its services.
         schedule: A cron expression. Empty means hourly.
         key_name: The name of the secret with a service's encryption key. It is the fingerprint of
             the fleet's backup key, so a new key gets a new name.
         access_name: The name of the secret with the credentials for `place`, and changes with it.
-        services: The services that are backed up.
+        services: The services that are backed up to `place`.
+        is_declined: Whether the file has turned all backups off.
     """
 
     place: str = ""
@@ -144,6 +146,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     key_name: str = ""
     access_name: str = ""
     services: tuple[str, ...] = ()
+    is_declined: bool = False
 
 
 class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):

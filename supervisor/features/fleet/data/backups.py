@@ -1,7 +1,8 @@
 """Back up one service of this host, and archive its log if it is PostgreSQL.
 
 core/backup_rules.py decides which host is *responsible* for a group's backups, and when one is due.
-A backup has the service's data, its group's secrets and uploaded files, and its packages.
+A backup has the service's data. At a location, it also has its group's secrets and uploaded files,
+and its packages.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import InputError, SteadError, UnavailableError
+from steadlib.errors import ConflictError, InputError, SteadError, UnavailableError, with_next
 from steadlib.messages import to_plain
 from steadlib.wire import encode
 from supervisor.api.host import Host
@@ -24,16 +25,20 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core import backup_rules
-from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport
+from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport, Checkpoint
+from supervisor.features.fleet.core.data_states import Situation
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.core.service_record import collect_record
+from supervisor.features.fleet.data import checkpoints
 from supervisor.features.fleet.data.observer import get_kind
+from supervisor.features.fleet.data.obstacles import format_restore_command
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
+    HOST_PLACE,
     KEY_FILE,
     SSH_KEY_FILE,
     STATE_FILE,
@@ -44,6 +49,7 @@ from supervisor.model.backups.tasks import (
     ArchiveLog,
     BackUp,
     Location,
+    ReadCheckpoint,
     SavedGroup,
     ServerLogin,
     get_private_dir,
@@ -56,12 +62,16 @@ BACKUP_RETRY_S: Final = (15.0, 3600.0)
 ARCHIVER_RETRY_S: Final = (2.0, 60.0)
 # A release or a secret is saved once it has lasted this long, so a rollout causes one backup.
 SETTLE_S: Final = 5.0
+# A backup on the host has no release and no secrets, so it can wait until a rollout is over.
+HOST_SETTLE_S: Final = 60.0
 SAVED_DOCUMENTS: Final = ("certificates", "certificate/")
 ANY_ADDRESSES: Final = ("*", "0.0.0.0", "::")  # noqa: S104
 
 
 def read_location(host: Host, backups: DeclaredBackups, service: str) -> Location:
     """Return a service's access to its backups, or raise the error of reading its secrets."""
+    if service not in backups.services:
+        return Location(place=HOST_PLACE, key="", access="{}")  # The worker has its own key.
     read = partial(sealed.read, host.records, host.ring.identity.key)
     group = backup_rules.get_key_group(service)
     try:
@@ -107,24 +117,40 @@ class ServiceBackups:
         self._responsible_since = 0.0  # A Unix time, or 0.
         self._digest, self._digest_since = "", 0.0
         self._manual_runs = 0
+        self._is_separate = False
+        self._can_be_reverted = False
         self._may_have_access = True  # Whether a worker may have left the key on this host.
         self.report: BackupReport | None = None
+
+    @property
+    def is_responsible(self) -> bool:
+        return bool(self._responsible_since)
 
     def stop(self) -> None:
         self._backup.cancel()
         self._archiver.cancel()
 
-    def step(self, view: RingView, service: Service | None, *, has_usable_data: bool) -> float:
+    def step(
+        self,
+        view: RingView,
+        service: Service | None,
+        seen: Situation | None,
+        *,
+        has_usable_data: bool,
+    ) -> float:
         """Start or stop the work, and return the monotonic time of the next step."""
         backups = view.declaration.backups
-        if service is None or self._name not in backups.services:
+        if service is None or not view.backup_place:
             self.stop()
             if self._may_have_access and not (self._backup.is_running or self._archiver.is_running):
                 self._delete_access()
-            self.report = None
+            self.report, self._responsible_since = None, 0.0
             return inf
         self._may_have_access = True
-        is_responsible = has_usable_data and find_responsible(self._host, service) == view.own_id
+        may_have_data = view.settings.is_separate or view.known is not None
+        self._is_separate = seen is not None and seen.is_separate and may_have_data
+        self._can_be_reverted = seen is not None and seen.can_be_reverted
+        is_responsible = has_usable_data and self._should_back_up(view, service)
         if not is_responsible:
             self.stop()
         self._responsible_since = (self._responsible_since or clock.wall()) if is_responsible else 0
@@ -132,15 +158,58 @@ class ServiceBackups:
         if not is_responsible:
             return inf
         generation = (view.records.get(self._name).held or FIRST_GENERATION).number
-        if login := find_login(service):
+        if login := self.find_archive_login(view, service):
             work = partial(self._archive, backups, generation, login)
             self._archiver.ensure((backups.place, backups.access_name, generation, login), work)
+        else:
+            self._archiver.cancel()
         due_at = self._find_due_time(view, service, generation)
         if clock.now() >= due_at and not self._manual_runs:
             work = partial(self._back_up, view, service, is_scheduled=True)
             self._backup.ensure((backups, generation), work)
         times = (max(due_at, self._backup.retry_at), self._archiver.retry_at)
         return min((time for time in times if time > clock.now()), default=inf)
+
+    def _should_back_up(self, view: RingView, service: Service) -> bool:
+        has_data = view.settings.is_separate or view.records.get(self._name).has_had_files
+        if self._is_separate and has_data and (service.serving or service.spec.is_job):
+            return True
+        return find_responsible(self._host, service) == view.own_id
+
+    def find_archive_login(self, view: RingView, service: Service) -> ServerLogin | None:
+        """Return the login for archiving the log. An archive can follow only one server's data."""
+        has_archive = self._name in view.declaration.backups.services and not self._is_separate
+        return find_login(service) if has_archive else None
+
+    async def compare(self, view: RingView) -> None:
+        """Learn the latest checkpoint that the location has of this host's data directory."""
+        current = checkpoints.read_current(view)
+        location = read_location(self._host, view.declaration.backups, self._name)
+        task = ReadCheckpoint(service=self._name, location=location, owner=current.owner)
+        saved = Checkpoint(current.owner, await run_task(self._host, task))
+        if current.is_behind(saved):
+            view.records.save(self._name, latest_checkpoint=saved)
+
+    async def _begin_checkpoint(self, view: RingView) -> Checkpoint:
+        """Return the next backup's checkpoint, unless reverted data would become the newest."""
+        owner = checkpoints.read_current(view).owner
+        if owner and self._can_be_reverted and view.backup_place != HOST_PLACE:
+            await self.compare(view)
+        if error := self._find_reversion(view):
+            raise error
+        return checkpoints.advance(view, owner)
+
+    def _find_reversion(self, view: RingView) -> ConflictError | None:
+        if not (self._can_be_reverted and checkpoints.is_behind(view)):
+            return None
+        hostname = self._host.sys.hostname
+        restore = format_restore_command(self._name, hostname if self._is_separate else "")
+        accept = f"stead --on {hostname} svc accept-data {self._name}"
+        return ConflictError(
+            f"the data of {self._name} on {hostname}",
+            "is older than its own backups, as after a return to a snapshot",
+            next=f"{restore} --at latest; to keep this data: {accept}",
+        )
 
     def _delete_access(self) -> None:
         for name in (KEY_FILE, CREDENTIALS_FILE, SSH_KEY_FILE):
@@ -155,6 +224,9 @@ class ServiceBackups:
             await self._backup.wait()
             await self._back_up(view, service, say, is_scheduled=False, test=test)
             self._backup.cancel()  # Forget an earlier failure.
+        except SteadError as error:
+            self._backup.record_error(error)
+            raise
         finally:
             self._manual_runs -= 1
 
@@ -164,13 +236,16 @@ class ServiceBackups:
             self._digest, self._digest_since = digest, clock.now()
         schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
         now_s = clock.wall()
-        due_s = backup_rules.find_due_time(self.report, schedule, generation, digest, now_s)
+        is_on_host = view.backup_place == HOST_PLACE
+        wanted_digest = HOST_PLACE if is_on_host else digest
+        due_s = backup_rules.find_due_time(self.report, schedule, generation, wanted_digest, now_s)
         if self._backup.problem:
             due_s = now_s
-        return max(clock.now() + (due_s - now_s), self._digest_since + SETTLE_S)
+        settle_s = HOST_SETTLE_S if is_on_host else SETTLE_S
+        return max(clock.now() + (due_s - now_s), self._digest_since + settle_s)
 
     def _build_report(self, view: RingView, service: Service) -> BackupReport:
-        place, state = view.declaration.backups.place, BackupState()
+        place, state = view.backup_place, BackupState()
         with suppress(OSError, ValueError, InputError):
             state = BackupState.from_wire(json.loads((self._directory / STATE_FILE).read_bytes()))
         if state.place != place:
@@ -179,14 +254,21 @@ class ServiceBackups:
         if not (self._backup.is_running or self._manual_runs):
             state = replace(state, running_since=0.0)  # The worker may have been killed.
         state = replace(state, problem=state.problem or self._backup.problem)
+        if error := self._find_reversion(view):
+            state = replace(state, problem=with_next(error))
+        archives_log = self.find_archive_login(view, service) is not None
         own = BackupReport(
             state=backup_rules.summarize_state(state),
-            is_responsible=bool(self._responsible_since),
+            is_responsible=self.is_responsible,
+            responsible_since=round(self._responsible_since),
+            is_separate=self._is_separate,
             settings_digest=view.records.get(self._name).settings_digest,
-            log_problem=self._describe_log_problem() if find_login(service) else "",
+            log_problem=self._describe_log_problem() if archives_log else "",
         )
+        if not own.is_responsible or own.is_separate:
+            return own
         others = (report.backup for report in view.read_reports(self._name).values())
-        return backup_rules.inherit(own, filter(None, others)) if own.is_responsible else own
+        return backup_rules.inherit(own, filter(None, others))
 
     def _describe_log_problem(self) -> str:
         now_s, state = clock.wall(), LogState()
@@ -223,7 +305,9 @@ class ServiceBackups:
         return secrets
 
     def _collect_group(self, view: RingView, service: Service) -> SavedGroup:
-        host, group = self._host, service.spec.service_group
+        host, group, release = self._host, service.spec.service_group, str(service.release or "")
+        if view.backup_place == HOST_PLACE:  # The key of these backups is stored beside them.
+            return SavedGroup(release=release)
         documents = {}
         for record in filter(None, map(host.records.get, self._list_document_keys(service))):
             name = record.key.removeprefix(f"group/{group}/")
@@ -232,7 +316,6 @@ class ServiceBackups:
         files = {
             file.name: b64encode(file.data).decode() for file in host.group_files.files(group)[0]
         }
-        release = str(service.release or "")
         return SavedGroup(
             secrets=self._read_secrets(str(group)),
             files=files,
@@ -251,12 +334,17 @@ class ServiceBackups:
         is_scheduled: bool,
         test: bool = False,
     ) -> None:
-        state, digest = self._build_report(view, service).state, self._compute_digest(view, service)
+        checkpoint, is_on_host = await self._begin_checkpoint(view), view.backup_place == HOST_PLACE
+        state = self._build_report(view, service).state
+        digest = HOST_PLACE if is_on_host else self._compute_digest(view, service)
         task = BackUp(
             service=self._name,
             kind=get_kind(service.run.prepared),
             location=read_location(self._host, view.declaration.backups, self._name),
             generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
+            owner=checkpoint.owner,
+            checkpoint=checkpoint.number,
+            is_separate=self._is_separate,
             group=self._collect_group(view, service),
             has_data=view.known is not None,
             is_scheduled=is_scheduled,
@@ -265,7 +353,7 @@ class ServiceBackups:
             saved_generation=state.generation,
             tested=state.tested,
             dumped=state.dumped,
-            login=find_login(service),
+            login=self.find_archive_login(view, service),
         )
         await run_task(self._host, task, say)
         view.records.save(self._name, settings_digest=digest)

@@ -1,4 +1,4 @@
-"""Mark a data directory with the generation of its data, in an extended attribute.
+"""Mark a data directory with its generation and its checkpoint, in extended attributes.
 
 The mark travels with a disk. It tells a volume that has been attached to a new host from leftover
 data, and a new or unmounted directory from one that its service has emptied. A file would show up
@@ -9,15 +9,19 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.fleet.core.data_reports import Generation
+from steadlib.files import fsync_dir
+from supervisor.features.fleet.core.data_reports import Checkpoint, Generation
 
 ATTRIBUTE: Final = "user.stead.generation"
+CHECKPOINT_ATTRIBUTE: Final = "user.stead.checkpoint"
+CHECKPOINT_FORMAT: Final = re.compile(rb"([0-9a-f]{1,32}) (\d{1,15})")
 
 
 class Mark(Struct, frozen=True):
@@ -61,3 +65,21 @@ def write_mark(directory: Path, generation: Generation | None) -> bool:
             os.setxattr(directory, ATTRIBUTE, f"{generation.number} {generation.token}".encode())
             return True
     return False
+
+
+def read_checkpoint_mark(directory: Path) -> Checkpoint | None:
+    with suppress(OSError):
+        if match := CHECKPOINT_FORMAT.fullmatch(os.getxattr(directory, CHECKPOINT_ATTRIBUTE)):
+            return Checkpoint(match[1].decode(), int(match[2]))
+    return None
+
+
+def write_checkpoint_mark(directory: Path, checkpoint: Checkpoint) -> None:
+    """Set the mark durably, or else remove it. An earlier one would look like reverted data."""
+    value = f"{checkpoint.owner} {checkpoint.number}".encode()
+    with suppress(OSError):
+        try:
+            os.setxattr(directory, CHECKPOINT_ATTRIBUTE, value)
+        except OSError:
+            os.removexattr(directory, CHECKPOINT_ATTRIBUTE)
+        fsync_dir(directory)

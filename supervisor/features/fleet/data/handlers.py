@@ -17,7 +17,8 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base.control.client import ProgressCallback
 from supervisor.features.fleet.core.data_reports import DataStatus
-from supervisor.features.fleet.data.backups import find_responsible, read_location
+from supervisor.features.fleet.data import checkpoints
+from supervisor.features.fleet.data.backups import read_location
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.data.messages import (
     AcceptData,
@@ -49,9 +50,8 @@ def require_service(host: Host, name: str) -> Service:
 
 def require_backups(host: Host, name: str) -> RingView:
     view = host.parts[DataKeeper].read_view(name)
-    if name not in view.declaration.backups.services:
-        advice = "set backup-to in the fleet file's [fleet] table, and apply the file"
-        raise NotFoundError(f"service {name}", "is not backed up", next=advice)
+    if not view.backup_place:
+        raise NotFoundError(f"service {name}", "is not backed up", next="stead fleet status")
     return view
 
 
@@ -59,7 +59,8 @@ def require_backups(host: Host, name: str) -> RingView:
 async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> DataStatus:
     keeper, name = host.parts[DataKeeper], request.service
     view, service = require_backups(host, name), require_service(host, name)
-    if find_responsible(host, service) != view.own_id:
+    keeper.step()
+    if not keeper.find(name).backups.is_responsible:
         cause = f"is not backed up by {host.sys.hostname}, which does not serve or does not lead"
         raise ConflictError(name, cause, next="stead fleet status")
     try:
@@ -73,7 +74,10 @@ async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> 
 async def list_backups(host: Host, request: ListServiceBackups, _: ProgressCallback) -> Catalog:
     view = require_backups(host, request.service)
     location = read_location(host, view.declaration.backups, request.service)
-    return await run_task(host, ListBackups(service=request.service, location=location))
+    owner = checkpoints.read_current(view).owner
+    return await run_task(
+        host, ListBackups(service=request.service, location=location, owner=owner)
+    )
 
 
 @handler()

@@ -154,8 +154,7 @@ class DataKeeper(HostPart, DataGuard):
         """Describe the declared services that have data or are backed up."""
         declaration = self.read_declaration()
         statuses = (self.build_status(name) for name in sorted(declaration.services))
-        backed_up = declaration.backups.services
-        return [status for status in statuses if status.has_data or status.service in backed_up]
+        return [status for status in statuses if status.has_data or status.place]
 
     def build_status(self, name: str) -> DataStatus:
         view = self.read_view(name)
@@ -165,16 +164,22 @@ class DataKeeper(HostPart, DataGuard):
         states = {
             member_id: report.backup
             for member_id, report in reports.items()
-            if report.backup is not None and report.backup.state.place == backups.place
+            if report.backup is not None and report.backup.state.place == view.backup_place
         }
-        active = (key for key in states if states[key].is_responsible and view.is_reachable(key))
-        backup_host = min(active, default="")
-        last = states.get(backup_host)
-        last = last or max(states.values(), key=lambda item: item.state.saved, default=None)
-        problem = ""
-        if last is not None and name in backups.services:
-            schedule = backup_rules.choose_schedule(backups, name)
-            problem = backup_rules.describe_problem(last, schedule, clock.wall())
+        active = [key for key in states if states[key].is_responsible and view.is_reachable(key)]
+        separate_hosts = sorted(key for key in active if states[key].is_separate)
+        schedule = backup_rules.choose_schedule(backups, name)
+        problems = {
+            key: backup_rules.describe_problem(report, schedule, clock.wall())
+            for key, report in states.items()
+        }
+        # Of several hosts with separate data, the one with the worst backups stands for all.
+        worst_first = sorted(
+            separate_hosts, key=lambda key: (not problems[key], states[key].state.saved)
+        )
+        backup_host = worst_first[0] if worst_first else min(active, default="")
+        last_host = backup_host or max(states, key=lambda key: states[key].state.saved, default="")
+        last = states.get(last_host)
         return DataStatus(
             service=name,
             has_data=known is not None and not view.settings.is_disposable,
@@ -182,7 +187,9 @@ class DataKeeper(HostPart, DataGuard):
             origin=known.origin if known else "",
             holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
+            separate_hosts=separate_hosts,
+            place=view.backup_place,
             saved=last.state.saved if last else 0.0,
             tested=last.state.tested if last else 0.0,
-            problem=problem,
+            problem=problems.get(last_host, ""),
         )

@@ -8,18 +8,26 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
-from supervisor.features.fleet.core.data_states import HOST_BOUND_PACKAGES, Leader, Situation
+from supervisor.features.fleet.core.data_states import (
+    DATA_SERVERS,
+    HOST_BOUND_PACKAGES,
+    Leader,
+    Situation,
+)
+from supervisor.features.fleet.data import checkpoints
 from supervisor.features.fleet.data.directory_mark import read_mark
 from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.lifecycle.events import UP_STATES, ServiceState
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
 
 WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
+# A program deletes these when it exits, which must not look like a loss of data.
+RUNTIME_SUFFIXES: Final = (".pid", ".sock")
 
 
 def get_kind(prepared: PreparedRelease | None) -> str:
@@ -27,7 +35,7 @@ def get_kind(prepared: PreparedRelease | None) -> str:
     if prepared is None:
         return ""
     metadata = prepared.package.metadata
-    is_server = metadata.ident.name in BACKING_SERVICES and metadata.strict_templates
+    is_server = metadata.ident.name in DATA_SERVERS and metadata.strict_templates
     return metadata.ident.name if is_server else ""
 
 
@@ -44,7 +52,7 @@ def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     for parent, children, names in os.walk(directory):
         children[:] = set(children).difference(NON_DATA_ENTRIES)
         paths = (str(Path(parent, name).relative_to(directory)) for name in names)
-        if any(not NOT_DATA.match(path) for path in paths):
+        if any(not (NOT_DATA.match(path) or path.endswith(RUNTIME_SUFFIXES)) for path in paths):
             return True
     return False
 
@@ -56,6 +64,7 @@ def observe(
     config: Mapping[str, Any],
     *,
     has_found_no_backup: bool,
+    is_uncompared: bool,
 ) -> Situation:
     """Return the situation. A job has no prepared release before its first run."""
     local, kind = view.records.get(view.name), get_kind(prepared)
@@ -71,6 +80,7 @@ def observe(
         has_several_hosts=view.has_several_hosts,
         declares_separate_data=view.settings.is_separate,
         has_backups=view.name in view.declaration.backups.services,
+        has_host_backups=view.backup_place == local.settings_digest == HOST_PLACE,
         restores_itself=isinstance(own_backups, Mapping) and bool(own_backups.get("restore")),
         is_host_bound=service.spec.ident.name in HOST_BOUND_PACKAGES,
         known=view.known,
@@ -86,6 +96,8 @@ def observe(
         is_unmarked=mark.is_supported and marked is None,
         has_same_directory=marked is not None or is_same_inode,
         has_had_files=local.has_had_files,
+        is_behind_backups=checkpoints.is_behind(view),
+        is_uncompared=is_uncompared and bool(checkpoints.read_current(view).owner),
         staged=local.staged,
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,

@@ -24,12 +24,19 @@ def describe_restore(point: RestorePoint) -> str:
     return f"restored from {describe_source(point)}; any later writes are lost{notes}"
 
 
+def format_restore_command(service: str, hostname: str) -> str:
+    """Return the command for a restore. `hostname` is empty unless each host has its own data."""
+    command = f"stead restore --service {service}"
+    return f"{command} --host {hostname}" if hostname else command
+
+
 def describe_obstacle(
     verdict: Verdict, seen: Situation, problem: str, service: str, hostname: str
 ) -> DataObstacle | None:
     """Return the obstacle of a verdict. `problem` is the last error of the work that it needs."""
     contents = "empty" if seen.is_empty else "with this host's outdated copy"
     accept = f"to start {contents}: stead --on {hostname} svc accept-data {service}"
+    restore = format_restore_command(service, hostname if seen.is_separate else "")
     holders = summarize_names([holder.name for holder in seen.holders])
     match verdict:
         case Verdict.START:
@@ -41,9 +48,7 @@ def describe_obstacle(
             return _describe_work(f"is copying its data from {holders}", problem, advice)
         case Verdict.RESTORE:
             work = "is restoring its newest backup" if seen.known else "is looking for a backup"
-            advice = (
-                f"fix that, or choose a backup with stead restore --service {service}; {accept}"
-            )
+            advice = f"fix that, or choose a backup with {restore}; {accept}"
             return _describe_work(work, problem, advice)
         case Verdict.AWAIT_LEADER | Verdict.AWAIT_CONVERSION:
             return DataObstacle("is waiting for a leader that has the current data")
@@ -53,8 +58,10 @@ def describe_obstacle(
             return DataObstacle("is stopped, because its data has moved on", has_moved=True)
         case Verdict.HELD_ELSEWHERE:
             return _describe_holders(seen, holders, accept)
-        case Verdict.LOST | Verdict.UNKNOWN_DATA | Verdict.EMPTIED:
-            return _describe_loss(verdict, seen, service, accept)
+        case Verdict.COMPARE:
+            return DataObstacle("is comparing its data with its backups")
+        case Verdict.LOST | Verdict.UNKNOWN_DATA | Verdict.EMPTIED | Verdict.REVERTED:
+            return _describe_loss(verdict, seen, restore, accept)
         case _:
             assert_never(verdict)
 
@@ -65,27 +72,30 @@ def _describe_work(work: str, problem: str, advice: str) -> DataObstacle:
     return DataObstacle(work)
 
 
-def _describe_loss(verdict: Verdict, seen: Situation, service: str, accept: str) -> DataObstacle:
+def _describe_loss(verdict: Verdict, seen: Situation, restore: str, accept: str) -> DataObstacle:
     reason = "has had data, but no reachable host has it and there is no backup"
     remedy = ", or revert a change of backup-to" if seen.has_backups else ""
     advice = f"start its former host{remedy}; {accept}"
+    can_restore = seen.has_backups or seen.has_host_backups
+    # The newest backup may already have the emptied directory.
+    restore_by_id = f"run {restore} with an ID from stead backup --list"
     if verdict is Verdict.UNKNOWN_DATA:
         reason = "has data on this host that may be outdated, and no reachable host has newer data"
-        advice = (
-            f"stead restore --service {service} --at latest; {accept}"
-            if seen.has_backups
-            else advice
-        )
+        advice = f"{restore} --at latest; {accept}" if can_restore else advice
+    elif verdict is Verdict.REVERTED:
+        reason = "has data that is older than its own backups, as after a return to a snapshot"
+        advice = f"{restore} --at latest; {accept}" if can_restore else accept
     elif verdict is Verdict.EMPTIED:
         reason = "has had data, but all files have been deleted from its data directory"
-        advice = (
-            f"run stead restore --service {service} with an ID from stead backup --list; {accept}"
-        )
+        advice = f"{restore_by_id if can_restore else 'put the files back'}; {accept}"
     elif seen.is_host_bound:
         reason = "has had data that belongs to its former hosts, and none of them is reachable"
     elif seen.has_begun_move and seen.has_backups:
         reason = "has lost contact with the host from which it was copying its data"
-        advice = f"start that host, or run stead restore --service {service} --at latest"
+        advice = f"start that host, or run {restore} --at latest"
+    elif seen.has_host_backups:
+        reason = "has had data, but no reachable host has it"
+        advice = f"mount its disk or start its former host, or {restore_by_id}; {accept}"
     return DataObstacle(reason, advice, needs_operator=True)
 
 

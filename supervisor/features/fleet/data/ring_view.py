@@ -15,7 +15,7 @@ from functools import cached_property
 from msgspec import Struct
 
 from supervisor.api.host import Host
-from supervisor.features.fleet.core import reports
+from supervisor.features.fleet.core import backup_rules, reports
 from supervisor.features.fleet.core.data_reports import (
     FIRST_GENERATION,
     CopyRequest,
@@ -105,6 +105,12 @@ class RingView:
             if any(report.known for report in self.records.read_reports(name).values()):
                 generations.append(FIRST_GENERATION)
         return max(filter(None, generations), default=None)
+
+    @cached_property
+    def backup_place(self) -> str:
+        """Where the service is backed up, or "" if it is not."""
+        has_data = self.known is not None
+        return backup_rules.choose_place(self.declaration, self.name, has_data=has_data)
 
     def iter_holdings(self) -> Iterator[tuple[str, str]]:
         """Yield the ID of each holder, and the name under which it has the data.

@@ -10,6 +10,7 @@ core/data_states.py returns a *verdict*, and this module carries it out:
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -18,12 +19,13 @@ from typing import Any, Final, assert_never
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError, SteadError
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.features.fleet.core.data_reports import (
     FIRST_GENERATION,
+    REPLACED_PREFIX,
     CopyOffer,
     CopyRequest,
     DataReport,
@@ -35,11 +37,10 @@ from supervisor.features.fleet.core.data_states import (
     Situation,
     Verdict,
     decide,
-    is_emptied,
 )
 from supervisor.features.fleet.core.releases import is_bundled
-from supervisor.features.fleet.data import observer
-from supervisor.features.fleet.data.backups import ServiceBackups, find_login, read_location
+from supervisor.features.fleet.data import checkpoints, observer
+from supervisor.features.fleet.data.backups import ServiceBackups, read_location
 from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
@@ -57,6 +58,8 @@ POLL_S: Final = 0.1  # The interval between steps while a service is stopping.
 WAIT_POLL_S: Final = 1.0
 STOP_AGAIN_S: Final = 5.0
 FIRST_DATA_POLL_S: Final = 10.0  # No event tells of a service's first file.
+# A location that does not respond must not keep a service down. Each backup compares again.
+COMPARE_TIMEOUT_S: Final = 30.0
 
 
 class ServiceData:
@@ -77,6 +80,8 @@ class ServiceData:
         self._timeline: int | None = None
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
         self._stop_requested_at = -inf
+        # A reverted host starts its supervisor anew, so one comparison with the backups suffices.
+        self._is_compared = False
 
     @property
     def service(self) -> Service | None:
@@ -116,9 +121,6 @@ class ServiceData:
         obstacle = self._find_obstacle(view, seen)
         if obstacle is not None:
             return obstacle
-        if is_emptied(seen):
-            message = "starts empty, because all files have been deleted from its data directory"
-            self._host.journal.write("service", self._service_name, message, level="warning")
         self._adopt(view, seen)
         return None
 
@@ -143,7 +145,7 @@ class ServiceData:
             due_at = self._step_service(view, service, seen)
         # Without a situation, the service has either not been prepared, or needs no protection.
         is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
-        backup_at = self.backups.step(view, service, has_usable_data=is_usable)
+        backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at)
         return min(due_at, backup_at, *(time for time in retries if time > clock.now()))
 
@@ -171,8 +173,14 @@ class ServiceData:
         if prepared is None and not service.spec.is_job:
             return None
         has_found_no_backup = self._empty_place == view.declaration.backups.place
+        is_waiting = is_starting or self._is_held(service)
         seen = observer.observe(
-            view, service, prepared, config, has_found_no_backup=has_found_no_backup
+            view,
+            service,
+            prepared,
+            config,
+            has_found_no_backup=has_found_no_backup,
+            is_uncompared=is_waiting and not self._is_compared,
         )
         # Without a fleet file, nothing could say that other kinds of data are disposable.
         return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
@@ -197,12 +205,15 @@ class ServiceData:
         # A disk may know a later generation than a ring that has been set up anew.
         held = max(filter(None, (seen.known, seen.held)), default=FIRST_GENERATION)
         known = held if seen.known is not None or held.number else None
-        has_had_files = seen.has_had_files and not seen.is_empty
+        has_had_files = seen.has_had_files and (seen.is_running or not seen.is_empty)
         self._record_held(
             view, held, known=known, has_begun_move=False, has_had_files=has_had_files
         )
         if known is not None:
             self._empty_place = None
+        if not checkpoints.read_current(view).owner:
+            checkpoints.advance(view, owner="")
+        self._is_compared = True
 
     def _record_held(self, view: RingView, held: Generation | None, **changes: object) -> None:
         directory = self._host.root.service(self._service_name) / "data"
@@ -215,6 +226,7 @@ class ServiceData:
             preparation.retry()
         if not self._is_restoring:
             self._carry_out(view, service, seen)
+        self._is_compared = self._is_compared or seen.is_running
         if obstacle is None:
             if seen.is_running or service.spec.is_job:
                 self._note_data(view, service, seen)
@@ -252,10 +264,13 @@ class ServiceData:
         is_idle = state is ServiceState.DOWN or (state is ServiceState.WAITING and is_held)
         return is_idle and service.are_extra_processes_down and not service.overlap.has_old_instance
 
-    def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
-        verdict = decide(seen)
+    def _is_held(self, service: Service) -> bool:
+        """Return whether a service waits for its data. A job does so between its runs too."""
         is_idle_job = service.spec.is_job and self._is_stopped()
-        is_held = service.preparation.data_obstacle is not None or is_idle_job
+        return service.preparation.data_obstacle is not None or is_idle_job
+
+    def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
+        verdict, is_held = decide(seen), self._is_held(service)
         if verdict is not Verdict.FETCH or not is_held:
             self._request = None
         match verdict:
@@ -273,6 +288,8 @@ class ServiceData:
             case Verdict.CONVERT:
                 if self._is_stopped():
                     self._transfer.ensure(verdict, partial(self._convert, view))
+            case Verdict.COMPARE:
+                self._transfer.ensure(verdict, partial(self._compare, view))
             case (
                 Verdict.START
                 | Verdict.AWAIT_CONVERSION
@@ -282,11 +299,21 @@ class ServiceData:
                 | Verdict.LOST
                 | Verdict.UNKNOWN_DATA
                 | Verdict.EMPTIED
+                | Verdict.REVERTED
                 | Verdict.SUPERSEDED
             ):
                 self._transfer.cancel()
             case _:
                 assert_never(verdict)
+
+    async def _compare(self, view: RingView) -> None:
+        try:
+            async with asyncio.timeout(COMPARE_TIMEOUT_S):
+                await self.backups.compare(view)
+        except (SteadError, OSError) as error:
+            message = f"its data is not compared with its backups: {str(error) or 'no response'}"
+            self._host.journal.write("service", self._service_name, message)
+        self._is_compared = True
 
     async def _switch(self, view: RingView, *, is_staged: bool) -> None:
         known = view.known
@@ -295,6 +322,9 @@ class ServiceData:
             service=self._service_name, generation=known.number, has_staged_data=is_staged
         )
         former = await run_task(self._host, task)
+        # The staged directory may have the mark of the host whose data it has.
+        checkpoints.advance(view, view.records.get(self._name).checkpoint.owner)
+        self._is_compared = True
         self._record_held(view, known if is_staged else None, staged="", has_had_files=False)
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
@@ -323,11 +353,14 @@ class ServiceData:
         await run_task(self._host, task)
         self._begin_generation(f"converted to PostgreSQL {view.settings.upgrade_to}")
 
-    def _begin_generation(self, origin: str, stored_number: int = 0) -> None:
+    def _begin_restored_generation(self, point: RestorePoint) -> None:
+        self._begin_generation(describe_restore(point), point.newest_generation, REPLACED_PREFIX)
+
+    def _begin_generation(self, origin: str, stored_number: int = 0, prefix: str = "") -> None:
         """Make the staged data the latest generation. `stored_number` is the location's latest."""
         view = self._read_view()
         number = choose_next_number(view.known, stored_number, clock.wall())
-        generation = Generation(number, secrets.token_hex(8), origin)
+        generation = Generation(number, prefix + secrets.token_hex(8), origin)
         view.records.save(self._name, known=generation, staged=generation.token)
         self._wake()
 
@@ -337,7 +370,7 @@ class ServiceData:
         if point is None or (is_stateless and seen.known is None):
             self._empty_place = view.declaration.backups.place
         else:
-            self._begin_generation(describe_restore(point), point.newest_generation)
+            self._begin_restored_generation(point)
 
     async def restore(self, wish: Stage, say: ProgressCallback) -> RestorePoint:
         """Restore what an operator has chosen. The switch follows in the background."""
@@ -348,13 +381,15 @@ class ServiceData:
             raise NotFoundError(f"service {self._name}", cause, next="stead fleet status")
         if self._is_restoring or decide(seen) is Verdict.SWITCH:
             raise ConflictError(self._name, "is already being restored", next="stead fleet status")
-        if seen.is_separate and not wish.backup_id:
-            cause = "has other data on each host, so the newest backup may be another host's"
-            raise ConflictError(self._name, cause, next="pass an ID from stead backup --list")
         task = self._build_stage(view, seen.kind)
-        login = find_login(service) if seen.is_running else None
         task = replace(
-            wish, kind=task.kind, location=task.location, release=task.release, login=login
+            wish,
+            kind=task.kind,
+            location=task.location,
+            release=task.release,
+            login=self.backups.find_archive_login(view, service) if seen.is_running else None,
+            owner=checkpoints.read_current(view).owner,
+            is_separate=seen.is_separate and not wish.backup_id,  # An ID may be any host's.
         )
         self._is_restoring = not wish.dry_run
         try:
@@ -366,7 +401,7 @@ class ServiceData:
             if point is None:
                 raise NotFoundError(self._name, "has no backup", next="stead backup --list")
             if not wish.dry_run:
-                self._begin_generation(describe_restore(point), point.newest_generation)
+                self._begin_restored_generation(point)
             return point
         finally:
             self._is_restoring = False
@@ -377,6 +412,7 @@ class ServiceData:
         seen, report = self._observe(view), self.backups.report
         stored_number = report.state.newer_generation if report else 0
         is_outdated = seen is not None and stored_number > (seen.held or FIRST_GENERATION).number
+        is_outdated = is_outdated or checkpoints.is_behind(view)
         obstacle = self._find_obstacle(view, seen) if seen is not None else None
         if seen is None or not (is_outdated or (obstacle is not None and obstacle.needs_operator)):
             cause = f"is not waiting for a decision about its data on {self._host.sys.hostname}"
@@ -387,8 +423,10 @@ class ServiceData:
         # A new generation would stop the instances that keep the present one.
         if not any(holder.is_assigned for holder in seen.reachable_holders):
             number = choose_next_number(seen.known, stored_number, clock.wall())
-            generation = Generation(number, secrets.token_hex(8), origin)
+            generation = Generation(number, REPLACED_PREFIX + secrets.token_hex(8), origin)
         self._adopt(view, replace(seen, known=generation))
+        checkpoints.advance(view, owner="")  # The former owner's backups are another line of data.
+        self.backups.stop()  # This forgets their last failure.
         view.records.save(self._name, is_accepted=True)
         self._wake()
         return origin

@@ -123,11 +123,14 @@ class Activity:
         try:
             await work()
         except (SteadError, OSError) as error:
-            self._record_failure(shorten_line(with_next(error), PROBLEM_MAX))
+            self.record_error(error)
         except Exception as error:  # noqa: BLE001  The services must keep running.
             self._record_failure(error_isolation.report(self._host, self._service, "data", error))
         else:
             self._failures, self.retry_at, self.problem = 0, 0.0, ""
+
+    def record_error(self, error: SteadError | OSError) -> None:
+        self._record_failure(shorten_line(with_next(error), PROBLEM_MAX))
 
     def _record_failure(self, problem: str) -> None:
         if problem != self.problem:

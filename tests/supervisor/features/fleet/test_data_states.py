@@ -47,7 +47,19 @@ CASES = {
     "staged": ({**OUTDATED, "staged": "token"}, Verdict.SWITCH),
     "other staged copy": ({**OUTDATED, "staged": "other"}, Verdict.LOST),
     "unmounted disk": ({**CURRENT, "is_empty": True}, Verdict.LOST),
-    "deleted its own files": (EMPTIED, Verdict.START),
+    "emptied": (EMPTIED, Verdict.EMPTIED),
+    "unmounted disk of one of several hosts": (
+        {**EMPTIED, "has_same_directory": False, "has_several_hosts": True, "holders": (STAYING,)},
+        Verdict.EMPTIED,
+    ),
+    "rebooted": ({**CURRENT, "has_backups": True, "is_uncompared": True}, Verdict.COMPARE),
+    "rebooted, no location": ({**CURRENT, "is_uncompared": True}, Verdict.START),
+    "reverted": ({**CURRENT, "is_behind_backups": True}, Verdict.REVERTED),
+    "reverted while it runs": (
+        {**CURRENT, "is_behind_backups": True, "is_running": True},
+        Verdict.START,
+    ),
+    "reverted replica": ({**REPLICA, **CURRENT, "is_behind_backups": True}, Verdict.START),
     "emptied, with backups": ({**EMPTIED, "has_backups": True}, Verdict.EMPTIED),
     "emptied while it runs": ({**EMPTIED, "has_backups": True, "is_running": True}, Verdict.START),
     "still without files": (

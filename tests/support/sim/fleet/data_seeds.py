@@ -23,7 +23,6 @@ from tests.support.sim.fleet.data_worker import (
     LOCATION,
     get_data_dir,
     list_data,
-    simulating_data_worker,
 )
 from tests.support.sim.fleet.file_scenario import cause_fault
 from tests.support.sim.fleet.fleet import RING, simulated_fleet
@@ -56,8 +55,7 @@ class DataScenario:
         self._write()
         self.fleet.wait(30)
         episodes = [self.move, self.move, self.move_and_revert, self.move_in_vain]
-        episodes += [self.rename, self.rename_in_vain]
-        episodes += [self.lose_owner, *([self.restore] if self.has_backups else [])]
+        episodes += [self.rename, self.rename_in_vain, self.lose_owner, self.restore]
         for episode in self.rng.choices(episodes, k=EPISODES):
             self.fleet.note("scenario", episode.__name__)
             episode()
@@ -212,12 +210,9 @@ def run_seed(seed):
 
     with create_directory() as directory, patch.object(stead, "main", run_with_key):
         try:
-            with (
-                simulated_fleet(directory, seed=seed) as fleet,
-                simulating_data_worker(fleet) as worker,
-            ):
+            with simulated_fleet(directory, seed=seed) as fleet:
                 layout = LAYOUTS[seed % len(LAYOUTS)]
-                DataScenario(fleet, worker, Random(f"data {seed}"), layout).run()
+                DataScenario(fleet, fleet.data_worker, Random(f"data {seed}"), layout).run()
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log
     return None, fleet.log

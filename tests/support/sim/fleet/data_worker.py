@@ -18,7 +18,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ignore
 from supervisor.features.fleet.data import backups, handlers, handover, service_data
 from supervisor.model.backups import tasks
-from supervisor.model.backups.backup_state import STATE_FILE, BackupState
+from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from tests.support.sim.fleet.patches import get_loop
 
 BACKUP_KEY = {"STEAD_BACKUP_KEY": "0" * 64}
@@ -43,7 +43,10 @@ def list_data(host, service):
 
 
 class DataWorker:
-    """`backups` has the backups by location and service. `problem` makes the location fail."""
+    """`backups` has the backups by location or host, and by service.
+
+    `problem` makes the location fail.
+    """
 
     def __init__(self, fleet):
         self._fleet, self._ids = fleet, (f"{number:08x}" for number in count(1))
@@ -62,6 +65,8 @@ class DataWorker:
         self._fleet.write_log(machine.name, f"| worker: {type(task).__name__} {task.service}")
         actions = {
             tasks.BackUp: self._back_up,
+            tasks.ReadCheckpoint: self._read_checkpoint,
+            tasks.ListBackups: self._list,
             tasks.ReadNewestBackup: self._read_newest,
             tasks.Stage: self._stage,
             tasks.Switch: self._switch,
@@ -74,7 +79,10 @@ class DataWorker:
         """Return the service's backups, from oldest to newest."""
         if self.problem:
             raise UnavailableError("the backup location", self.problem)
-        saved = self.backups.setdefault((task.location.place, task.service), [])
+        place = task.location.place
+        if place == HOST_PLACE:
+            place = get_loop().machine.name
+        saved = self.backups.setdefault((place, task.service), [])
         if any(item.task.location.key != task.location.key for item in saved):
             raise DeniedError("the backups", "are encrypted with a different key")
         saved.sort(key=lambda item: item.task.generation)
@@ -92,6 +100,26 @@ class DataWorker:
         directory.mkdir(parents=True, exist_ok=True)
         (directory / STATE_FILE).write_text(json.dumps(asdict(state)))
 
+    def _read_checkpoint(self, _, task):
+        own = (item.task for item in self._open(task) if item.task.owner == task.owner)
+        return max((item.checkpoint for item in own), default=0)
+
+    def _list(self, _, task):
+        rows = [
+            tasks.BackupRow(
+                id=item.id,
+                at=item.at,
+                host="",
+                generation=item.task.generation,
+                complete=True,
+                test_passed=None,
+                needs_log=False,
+                is_own=item.task.owner == task.owner,
+            )
+            for item in self._open(task)
+        ]
+        return tasks.Catalog(backups=rows)
+
     def _read_newest(self, _, task):
         for item in self._open(task)[-1:]:
             return tasks.NewestBackup(
@@ -101,6 +129,8 @@ class DataWorker:
 
     def _stage(self, machine, task):
         saved = self._open(task)
+        if task.is_separate:
+            saved = [item for item in saved if item.task.owner == task.owner]
         matches = [item for item in saved if task.backup_id in ("", item.id)]
         if task.backup_id and not matches:
             raise NotFoundError(f"backup {task.backup_id}", "does not exist")

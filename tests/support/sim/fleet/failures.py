@@ -11,7 +11,7 @@ from hart.toml import dumps
 from supervisor.features.symptoms import host_watch
 from supervisor.features.symptoms.core.host_problems import describe_low_disk
 from tests.support.sim.fleet import patches
-from tests.support.sim.fleet.data_worker import LOCATION, get_data_dir, simulating_data_worker
+from tests.support.sim.fleet.data_worker import LOCATION, get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
@@ -55,7 +55,6 @@ def healthy_fleet(directory):
         patch.object(patches, "MACHINE_PARTS", parts),
         patch.multiple(host_watch, check_disk_space=check_disk_space, check_memory=lambda **_: ""),
         simulated_fleet(directory) as fleet,
-        simulating_data_worker(fleet) as fleet.data_worker,
     ):
         fleet.publish("t/web/1", HEALTH_CHECK)
         fleet.publish("t/db/1", {"default.toml": DEFAULTS.replace("8080", "5432")})

@@ -18,7 +18,6 @@ import pytest
 
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim import seed_runner
-from tests.support.sim.fleet.data_worker import simulating_data_worker
 from tests.support.sim.fleet.file_scenario import FileScenario
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.seeds import create_directory
@@ -36,7 +35,6 @@ def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str
             with (
                 simulated_fleet(directory, seed=seed) as fleet,
                 serving_sites(fleet),
-                simulating_data_worker(fleet),
             ):
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")

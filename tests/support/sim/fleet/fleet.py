@@ -32,6 +32,7 @@ from supervisor.model.settings import GOSSIP_PORT, HttpSettings, RingSettings, S
 from supervisor.ring.lock.files import apply_launch_setting
 from tests.support.sim.fleet import aws, balancer
 from tests.support.sim.fleet.balancer import Balancer
+from tests.support.sim.fleet.data_worker import simulating_data_worker
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.patches import patch_supervisor
 from tests.support.sim.fleet.service import PACKAGE, Process
@@ -326,7 +327,7 @@ def simulated_fleet(
     if snapshot:
         settings["ring_snapshot"] = aws.SNAPSHOT_URL
     fleet = Fleet(directory, seed, settings)
-    with patch_supervisor(fleet):
+    with patch_supervisor(fleet), simulating_data_worker(fleet) as fleet.data_worker:
         try:
             yield fleet
         except Exception as error:

@@ -1,0 +1,202 @@
+"""With default settings, a service's data is backed up, and is never split, empty or outdated."""
+
+import json
+import shutil
+import tomllib
+
+import pytest
+
+from hart.toml import dumps
+from steadlib.errors import ConflictError, NotFoundError
+from tests.support.sim.fleet import fleet_files
+from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
+from tests.support.sim.fleet.fleet_files import apply, create_token, refuse
+
+pytestmark = pytest.mark.simulation
+fleet, environ = fleet_files.fleet, fleet_files.environ
+ON_HOSTS, AT_LOCATION = {}, {"backup-to": LOCATION}
+SEPARATE = {"separate-data": True}
+places = pytest.mark.parametrize("settings", [ON_HOSTS, AT_LOCATION], ids=["hosts", "location"])
+
+
+def render(settings, service=None, host_count=1):
+    return dumps(
+        {
+            "fleet": {"name": "fleet", **settings},
+            "hosts": {"h1": ["db"], "h2": ["db"] * (host_count - 1)},
+            "service": {"db": {"ident": "t/db", "roles": ["db"], **(service or {})}},
+        }
+    )
+
+
+def write(fleet, host, name):
+    (get_data_dir(host, "db") / name).touch()
+    fleet.wait(15)
+
+
+def succeed(host, *arguments):
+    result = host.stead(*arguments)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def check_status(host):
+    return host.stead("fleet", "status", "--check").returncode
+
+
+def test_data_is_backed_up_on_its_host_without_a_setting_or_a_key(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, render(ON_HOSTS), "--yes")
+    fleet.wait(90)
+    assert not fleet.data_worker.backups  # A service without data costs nothing.
+    write(fleet, host, "1")
+    fleet.wait(90)
+    write(fleet, host, "2")
+
+    succeed(host, "fleet", "restore", "--yes")
+
+    assert list_data(host, "db") == {"1"}
+    assert check_status(host) == 0
+
+
+@pytest.mark.parametrize(
+    ("settings", "service"), [({"backup-at": "never"}, {}), ({}, {"disposable-data": True})]
+)
+def test_backups_can_be_declined(fleet, settings, service):
+    host = fleet.hosts[0]
+    apply(fleet, render(settings, service), "--yes")
+    write(fleet, host, "1")
+    fleet.wait(90)
+
+    assert not fleet.data_worker.backups
+    assert host.stead("fleet", "backup").returncode == NotFoundError.exit_code
+    exported = tomllib.loads(succeed(host, "export", "--fleet"))
+    assert exported["fleet"].get("backup-at") == settings.get("backup-at")
+
+
+@pytest.mark.parametrize(
+    ("package", "files", "service"),
+    [
+        ("uploads", {"service.toml": 'data = ["app/uploads"]'}, {}),
+        ("redis", {}, {}),
+        ("redis", {}, {"topology": "leader"}),
+        ("postgresql", {}, {}),
+    ],
+)
+def test_unreplicated_data_on_several_hosts_is_refused(fleet, package, files, service):
+    fleet.publish(f"t/{package}/1", files)
+    service = {"ident": f"t/{package}", **service}
+    result = refuse(fleet, render(ON_HOSTS, service, 2), ConflictError.exit_code, "--yes")
+    assert "separate-data = true" in result.stderr
+    for line in (SEPARATE, {"disposable-data": True}):
+        apply(fleet, render(ON_HOSTS, service | line, 2), "--dry-run", code=12)
+
+
+def test_a_service_that_has_written_files_gets_no_second_host_unasked(fleet):
+    apply(fleet, render(ON_HOSTS), "--yes")
+    write(fleet, fleet.hosts[0], "1")
+    refuse(fleet, render(ON_HOSTS, host_count=2), ConflictError.exit_code, "--yes")
+
+
+@places
+@pytest.mark.parametrize("service", [SEPARATE, {}], ids=["declared", "undeclared"])
+def test_each_hosts_separate_data_is_backed_up_and_restored(fleet, environ, settings, service):
+    environ |= BACKUP_KEY
+    first, second = fleet.hosts
+    create_token(fleet, environ)
+    apply(fleet, render(settings, service, 2), "--yes")
+    write(fleet, first, "1")
+    write(fleet, second, "2")
+    succeed(first, "fleet", "backup")
+    write(fleet, first, "3")
+    write(fleet, second, "4")
+
+    assert first.stead("fleet", "restore", "--yes").returncode == ConflictError.exit_code
+    succeed(first, "fleet", "restore", "--host=h1", "--yes")
+    assert (list_data(first, "db"), list_data(second, "db")) == ({"1"}, {"2", "4"})
+
+    saved = [item for items in fleet.data_worker.backups.values() for item in items]
+    backup_id = next(item.id for item in saved if item.names == {"2"})
+    listed = json.loads(succeed(first, "fleet", "backup", "--list", "--json"))
+    assert backup_id in [row["id"] for row in listed]
+    succeed(first, "fleet", "restore", backup_id, "--yes")
+    assert (list_data(first, "db"), list_data(second, "db")) == ({"1"}, {"2"})
+
+
+@pytest.mark.parametrize(("host_count", "is_replaced"), [(1, False), (2, False), (2, True)])
+def test_an_emptied_service_without_backups_waits_for_a_decision(fleet, host_count, is_replaced):
+    host = fleet.hosts[0]
+    apply(fleet, render({"backup-at": "never"}, SEPARATE, host_count), "--yes")
+    write(fleet, host, "1")
+    succeed(host, "svc", "stop", "db")
+    directory = get_data_dir(host, "db")
+    for path in directory.iterdir():
+        path.unlink()
+    if is_replaced:
+        directory.rename(directory.with_name("unmounted"))
+
+    host.stead("svc", "start", "db", "--wait=10")
+
+    assert host.process("db") is None
+    assert check_status(host) == 12
+    succeed(host, "svc", "accept-data", "db")
+    fleet.until("it serves", lambda: host.serves("db"))
+
+
+def revert_after_backup(fleet, directory, while_off=lambda: None):
+    """Return a directory of the first host to its state before the last write and its backup."""
+    host, snapshot = fleet.hosts[0], fleet.hosts[0].root.path.with_name("snapshot")
+
+    def reboot_after(action):
+        host.power_off()
+        action()
+        host.power_on()
+        fleet.wait(45)
+
+    write(fleet, host, "1")
+    reboot_after(lambda: shutil.copytree(directory, snapshot, symlinks=True))
+    assert host.serves("db")
+    write(fleet, host, "2")
+    succeed(host, "fleet", "backup")
+    reboot_after(lambda: (shutil.rmtree(directory), snapshot.rename(directory), while_off()))
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_whole_host", "remedy", "names"),
+    [
+        (ON_HOSTS, False, ("fleet", "restore", "--yes"), {"1", "2"}),
+        (AT_LOCATION, True, ("fleet", "restore", "--at=latest", "--yes"), {"1", "2"}),
+        (AT_LOCATION, True, ("svc", "accept-data", "db"), {"1"}),
+    ],
+)
+def test_reverted_data_waits_for_a_decision(fleet, environ, settings, is_whole_host, remedy, names):
+    environ |= BACKUP_KEY
+    fleet.lose_host(fleet.hosts[1])
+    host = fleet.hosts[0]
+    apply(fleet, render(settings).replace("h2 = []", ""), "--yes")
+
+    revert_after_backup(fleet, host.root.path if is_whole_host else get_data_dir(host, "db"))
+
+    assert host.process("db") is None
+    assert check_status(host) == 12
+    succeed(host, *remedy)
+    fleet.wait(15)
+    assert host.serves("db")
+    assert list_data(host, "db") == names
+    succeed(host, "fleet", "backup")
+
+
+def test_reverted_data_never_becomes_the_newest_backup(fleet, environ):
+    """The service starts although the location is down, which must not cause an outage."""
+    environ |= BACKUP_KEY
+    fleet.lose_host(fleet.hosts[1])
+    host, worker = fleet.hosts[0], fleet.data_worker
+    apply(fleet, render(AT_LOCATION).replace("h2 = []", ""), "--yes")
+
+    revert_after_backup(fleet, host.root.path, lambda: setattr(worker, "problem", "is down"))
+    assert host.serves("db")
+    worker.problem = ""
+
+    assert host.stead("fleet", "backup").returncode == ConflictError.exit_code
+    assert check_status(host) == 12
+    assert worker.backups[f"{LOCATION}/fleet.fleet", "db"][-1].names == {"1", "2"}
