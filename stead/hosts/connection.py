@@ -31,6 +31,7 @@ from stead.hosts.protocol import (
     PATCHES,
     PROJECT_HEALTH,
     PROTOCOL_VERSION,
+    REPLACED_DATA,
     SIGNING,
     SNAPSHOTS,
     SOURCES,
@@ -111,6 +112,7 @@ class Agent:
         self.supports_addresses = ADDRESSES in hello.abilities
         self.supports_database_access = DATABASE_ACCESS in hello.abilities
         self.supports_bound_databases = BOUND_DATABASES in hello.abilities
+        self.supports_replaced_data = REPLACED_DATA in hello.abilities
         self._accepts_signing = SIGNING in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
 

@@ -34,9 +34,15 @@ class Application(NamedTuple):
     def list_active(self) -> list[Instance]:
         return [item for item in self.instances if item.host.services[item.service].desired == "up"]
 
-    def stop(self, active: Sequence[Instance]) -> None:
+    def stop(self, instances: Sequence[Instance], *, replaces_data: bool = False) -> None:
+        """Stop instances. With `replaces_data`, their next start runs the release hook again."""
         say(f"stopping {self.name}; if this is interrupted, run {self.resume_command}")
-        map_concurrently(active, lambda item: item.host.send(StopService(name=item.service)))
+        map_concurrently(
+            instances,
+            lambda item: item.host.send(
+                StopService(name=item.service, replaces_data=replaces_data)
+            ),
+        )
 
     def start(self, active: Sequence[Instance]) -> None:
         say(f"starting {self.name}")

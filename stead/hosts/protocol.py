@@ -43,8 +43,9 @@ ARCHIVER: Final = "archiver"  # A host with this capability can run a project's 
 SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
 IMAGES: Final = "images"  # The agent receives images, and knows the operation CopyFile.
 SOURCES: Final = "sources"  # The agent knows the operation ListMissingSources.
+REPLACED_DATA: Final = "replaced-data"  # The host repeats a release hook for replaced data.
 ABILITIES: Final = (
-    *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES),
+    *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES, REPLACED_DATA),
     *(DATABASE_ACCESS, BOUND_DATABASES, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES, SOURCES),
 )
 HEARTBEAT_INTERVAL_S: Final = 3.0

@@ -229,7 +229,8 @@ def restore(
 
     The backup is loaded and verified before the service is stopped. The replaced data is kept on
     each host, and standbys copy the restored data. Releases, settings and secrets stay as they are.
-    To rebuild a fleet on new hosts, run `stead apply` instead.
+    The service and those that bind it run their release hooks again, so to undo a migration, run
+    `stead rollback` first. To rebuild a fleet on new hosts, run `stead apply` instead.
 
     Beside fleet.toml, you can also run this command as `stead restore`.
 
@@ -258,6 +259,8 @@ def restore(
     if has_separate_data(state, name):
         subject = f"{name} on {state.name_members([host])[0]}"
     steps = [f"replace the data of {subject} with {describe_source(point)}", f"restart {subject}"]
+    users = ", ".join([name, *state.fleet.declaration.list_clients(name)])
+    steps.append(f"run any release hook of {users} again, and restart its service")
     confirm_plan(steps, yes=yes)
     if moment is None:  # A newer backup may have been made while the operator was reading.
         request = replace(request, backup_id=point.backup_id)

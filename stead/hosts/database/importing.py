@@ -14,7 +14,7 @@ from stead.hosts.database.operations import HoldBackups, LoadDump, SwapDatabase
 from stead.hosts.pause import Application
 from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.cli.console import say, show_outcome
-from steadlib.errors import ServiceError, SteadError, UsageError
+from steadlib.errors import ConflictError, ServiceError, SteadError, UsageError
 from supervisor.base import clock
 
 
@@ -30,7 +30,7 @@ def require_postgresql(database: Database, shell_command: str) -> None:
 def confirm_import(database: Database, restarted: str, *, yes: bool) -> None:
     steps = [
         f"replace the database of {database.service}, including its grants and settings",
-        f"restart {restarted}",
+        f"restart {restarted}, and run any release hook again",
     ]
     confirm_plan(steps, yes=yes)
 
@@ -43,8 +43,19 @@ def show_result(former: str, shell_command: str, *, as_json: bool) -> None:
     )
 
 
+def require_current_hosts(application: Application) -> None:
+    for instance in application.instances:
+        if not instance.host.supports_replaced_data:
+            raise ConflictError(
+                instance.host.shown_name,
+                "runs a version of Stead that would not migrate the imported data",
+                next="upgrade it with stead apply, or in a project with stead up",
+            )
+
+
 def replace_database(database: Database, application: Application, file: BinaryIO) -> str:
     """Import a dump while the hosts are locked, and return the name of the former database."""
+    require_current_hosts(application)
     host, service, bound = database.host, database.service, database.bound
     dump = iter(partial(file.read, CHUNK_SIZE), b"")
     host.say("uploading the dump")
@@ -62,7 +73,7 @@ def replace_database(database: Database, application: Application, file: BinaryI
     active = application.list_active()
     was_ready = any(item.host.services[item.service].ready for item in active)
     try:
-        application.stop(active)
+        application.stop(application.instances, replaces_data=True)
         host.call(SwapDatabase(service, former, bound=bound))
     except SteadError:
         application.start(active)

@@ -54,6 +54,7 @@ from supervisor.model.messages.service import (
     AwaitOutcome,
     LoadSpec,
     StartService,
+    StateChange,
     StopService,
     UnloadService,
 )
@@ -231,12 +232,12 @@ def build_request(step: HostStep) -> Request[Any]:
     """Build the request for a step that changes a service."""
     if step.spec is not None:
         return LoadSpec(spec=step.spec.render(), release=step.release)
-    request_class = {
+    request_classes: dict[HostAction, type[StateChange]] = {
         HostAction.START: StartService,
         HostAction.STOP: StopService,
         HostAction.UNLOAD: UnloadService,
-    }[step.action]
-    return request_class(name=step.subject, wait_s=0)
+    }
+    return request_classes[step.action](name=step.subject, wait_s=0)
 
 
 def build_config_request(step: HostStep, *, dry_run: bool = False) -> ApplyConfig:

@@ -94,6 +94,10 @@ class ServiceDriver:
             self.end_tasks(except_for=action)
         if (service := self._host.services.get(self._name)) is None:
             return status
+        if status.state is Convergence.CONVERGED and (
+            reason := self._host.parts[DataKeeper].describe_migration(self._name)
+        ):
+            status = build_pending(reason)
         record = service.records.current
         job_release = str(record.choice.release) if service.spec.is_job and record.choice else ""
         return replace(status, version=record.pin, job_release=job_release)

@@ -182,7 +182,7 @@ class StartService(StateChange, tag="start"):
 
 
 class StopService(StateChange, tag="stop"):
-    pass
+    replaces_data: bool = False  # If so, the next start runs the release hook again.
 
 
 class RestartService(StateChange, tag="restart"):

@@ -202,6 +202,7 @@ class ServiceRecord:
     # The target registered with each load balancer (see spec/load_balancer.py).
     targets: Mapping[str, str] = field(default_factory=dict)
     released: tuple[str, ...] = ()  # The releases whose release hook must not run again.
+    repeats_release_hook: bool = False  # Whether it must, because the data has been replaced.
     # Files from a previous release that the current release started without.
     left: LeftFiles | None = None
     good: GoodStates = NO_GOOD_STATES  # The states to roll back to if the current one fails.
@@ -267,6 +268,7 @@ class ServiceRecord:
             "has_served": self.has_served,
             "turn_round": self.turn_round or None,
             "holds_turn": self.holds_turn or None,
+            "repeats_release_hook": self.repeats_release_hook or None,
             "good_secrets_basis": self.good_secrets_basis or None,
             **_serialize_good_states(self.good),
         }
@@ -349,6 +351,7 @@ class ServiceRecord:
                 str(name): str(target) for name, target in dict(table.get("targets", {})).items()
             },
             released=tuple(str(release) for release in table.get("released", [])),
+            repeats_release_hook=table.get("repeats_release_hook") is True,
             fallback=from_plain(table["fallback"], LocalFallback, thing="fallback")
             if "fallback" in table
             else None,

@@ -13,6 +13,8 @@ A typical use is migrating a database that the members of a group share.
 - While a hook started by a previous supervisor is running, neither the service's init hook nor
   another release is started.
 - The hook may run again after a crash. It does not run on a rollback to an earlier release.
+- After the service's data has been replaced, every member *repeats* the hook at its next start.
+  What another member reports may still be about the former data.
 """
 
 from __future__ import annotations
@@ -70,6 +72,22 @@ class ReleaseHook(InitHook):
         super().__init__(service, HOOK)
         self._step: HookState | None = None
         self._awaited_host = ""  # The name of the host whose hook must run first.
+        self.has_failed = False  # Whether the last attempt with the present data has failed.
+
+    @property
+    def exists(self) -> bool:
+        prepared = self._service.run.prepared
+        return prepared is not None and HOOK in prepared.templates.hooks
+
+    @property
+    def must_repeat(self) -> bool:
+        return self._service.records.current.repeats_release_hook
+
+    def request_repeat(self) -> None:
+        """Make the next start run the hook, because its work was done on other data."""
+        self.has_failed = False
+        if self._service.records.current.released:
+            self._service.records.save(repeats_release_hook=True)
 
     @property
     def is_in_progress(self) -> bool:
@@ -145,6 +163,8 @@ class ReleaseHook(InitHook):
                 self._publish_step(None)
         if outcome is None or outcome.ok:
             self._record_done()
+        else:
+            self.has_failed = not service.machine.stop_reason
         return outcome
 
     def is_due_beside_old_instance(self, prepared: PreparedRelease) -> bool:
@@ -152,6 +172,8 @@ class ReleaseHook(InitHook):
         return prepared.plan.hooks_overlap and not self._is_done(prepared.package.ident)
 
     def _is_done(self, release: Ident) -> bool:
+        if self.must_repeat:
+            return False
         service, host = self._service, self._service.host
         serving_peers = [
             member
@@ -226,5 +248,9 @@ class ReleaseHook(InitHook):
         records, prepared = self._service.records, self._service.run.prepared
         assert prepared is not None
         release, done = str(prepared.package.ident), records.current.released
+        if self.must_repeat and release in done:
+            done = done[: done.index(release)]  # The new data lacks the work of later releases.
         if release not in done:
-            records.save(released=(*done, release)[-DONE_RELEASES_KEPT:])
+            done = (*done, release)[-DONE_RELEASES_KEPT:]
+        records.save(released=done, repeats_release_hook=False)
+        self.has_failed = False

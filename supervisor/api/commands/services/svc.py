@@ -432,7 +432,10 @@ async def stop_one(
     await retry_adoption(host)
     override_stop_timeout(host, spec.name, request)
     reconcile_all(host)
-    return await wait_down(host, spec.name, request, say)
+    row = await wait_down(host, spec.name, request, say)
+    if request.replaces_data and (service := host.services.get(spec.name)) is not None:
+        service.release_hook.request_repeat()
+    return row
 
 
 @handler(quotes_services=True)

@@ -12,6 +12,7 @@ directory that has returned to an earlier state is behind its own backups.
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -93,6 +94,14 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     log_problem: str = ""
 
 
+class Migration(StrEnum):
+    """The state of a release hook that must be repeated for replaced data."""
+
+    NONE = "none"
+    PENDING = "pending"
+    FAILED = "failed"
+
+
 class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One host's fact about one service.
 
@@ -110,6 +119,7 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     offer: CopyOffer | None = None
     offer_problem: str = ""
     backup: BackupReport | None = None
+    migration: Migration = Migration.NONE
 
     def has_data_of(self, generation: Generation) -> bool:
         """Return whether the host holds a generation, or only has yet to switch to it."""
@@ -126,6 +136,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         inode: The data directory's inode at that time, if the directory cannot be marked.
         checkpoint: That of the data directory, for the case that it cannot be marked.
         latest_checkpoint: The latest one that this host has given out or has found in a backup.
+        migrated: By bound service, the last generation for which the release hook was requested.
         has_had_files: Whether the directory has been seen with files since it last started empty.
         is_retired: Whether the service has left this host, and has continued on another one.
         staged: The token of the staged copy, once that is complete.
@@ -139,6 +150,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     inode: int = 0
     checkpoint: Checkpoint = Checkpoint()
     latest_checkpoint: Checkpoint = Checkpoint()
+    migrated: dict[str, int] = {}
     has_had_files: bool = False
     is_retired: bool = False
     staged: str = ""

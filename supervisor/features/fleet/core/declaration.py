@@ -208,6 +208,16 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         service = self.services.get(group.partition(".")[0])
         return service if service and str(service.parse().service_group) == group else None
 
+    def list_clients(self, name: str) -> list[str]:
+        """Return the other services that bind a service."""
+        server = self.services.get(name)
+        group = str(server.parse().service_group) if server else ""
+        return [
+            client
+            for client, declared in sorted(self.services.items())
+            if client != name and any(bind.group == group for bind in declared.parse().binds)
+        ]
+
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
         """Return the roles that are pinned to a member, and those that it claims."""
         pinned = (host.roles for host in self.hosts.values() if host.member_id == member_id)

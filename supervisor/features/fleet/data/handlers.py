@@ -16,7 +16,7 @@ from supervisor.api.commands.services.svc_lookup import build_unknown_service_er
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base.control.client import ProgressCallback
-from supervisor.features.fleet.core.data_reports import DataStatus
+from supervisor.features.fleet.core.data_reports import DataStatus, Migration
 from supervisor.features.fleet.data import checkpoints
 from supervisor.features.fleet.data.backups import read_location
 from supervisor.features.fleet.data.keeper import DataKeeper
@@ -27,6 +27,7 @@ from supervisor.features.fleet.data.messages import (
     ListServiceBackups,
     RestoreService,
 )
+from supervisor.features.fleet.data.migrations import list_migrations
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import run_task
 from supervisor.model.backups.tasks import (
@@ -101,16 +102,16 @@ async def restore(host: Host, request: RestoreService, say: ProgressCallback) ->
 
 
 def observe_restore(host: Host, name: str) -> ChangeOutcome:
-    """Return whether every reachable member serves with the latest generation of the data."""
+    """Return whether every reachable member serves with the restored and migrated data."""
     keeper, service, subject = host.parts[DataKeeper], host.services.get(name), f"service {name}"
     view = keeper.read_view(name)
-    reports = {**view.read_reports(name), view.own_id: view.records.own_reports[name]}
-    holders = [
-        key for key, item in reports.items() if item.holds_known and item.known == view.known
-    ]
+    holders = view.list_switched_members()
     if (obstacle := keeper.find(name).find_obstacle()) is not None:
         state = ChangeState.FAILED if obstacle.needs_operator else ChangeState.PENDING
         return ChangeOutcome(state, subject, obstacle.reason, obstacle.next_step)
+    migration = observe_migrations(view)
+    if migration.state is ChangeState.FAILED and view.own_id in holders:
+        return migration
     must_serve = service is not None and service.spec.should_run and not service.spec.is_job
     members = host.census.reachable_members(view.group) if must_serve else ()
     waiting = {
@@ -121,9 +122,26 @@ def observe_restore(host: Host, name: str) -> ChangeOutcome:
     if view.own_id not in holders or (must_serve and service and not service.serving):
         waiting.add(host.sys.hostname)
     if not waiting:
-        return ChangeOutcome(ChangeState.APPLIED, subject)
+        return migration
     reason = f"is starting with the restored data on {summarize_names(sorted(waiting))}"
     return ChangeOutcome(ChangeState.PENDING, subject, reason, "stead fleet status")
+
+
+def observe_migrations(view: RingView) -> ChangeOutcome:
+    """Return whether the release hooks have been repeated for a service's restored data."""
+    outcome = ChangeOutcome(ChangeState.APPLIED, f"service {view.name}")
+    for name, hostname, state in list_migrations(view):
+        hook, advice = (
+            f"the release hook of {name} on {hostname}",
+            f"stead --on {hostname} why {name}",
+        )
+        if state is Migration.FAILED:
+            reason = f"has been restored, but {hook} fails with that data"
+            return ChangeOutcome(ChangeState.FAILED, outcome.subject, reason, advice)
+        if state is Migration.PENDING:
+            reason = f"has been restored, and is waiting for {hook}"
+            outcome = ChangeOutcome(ChangeState.PENDING, outcome.subject, reason, advice)
+    return outcome
 
 
 @handler()

@@ -19,7 +19,12 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.core import backup_rules
-from supervisor.features.fleet.core.data_reports import FACT_PREFIX, DataReport, DataStatus
+from supervisor.features.fleet.core.data_reports import (
+    FACT_PREFIX,
+    DataReport,
+    DataStatus,
+    Migration,
+)
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.features.fleet.core.document import pack, read_document
 from supervisor.features.fleet.data.records import DataRecords
@@ -88,6 +93,16 @@ class DataKeeper(HostPart, DataGuard):
         return (
             service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
         )
+
+    def describe_migration(self, name: str) -> str:
+        """Return why replaced data lacks a service's migrations, or "" if it does not."""
+        match self._records.own_reports.get(name, DataReport()).migration:
+            case Migration.PENDING:
+                return "its release hook has yet to run with the replaced data"
+            case Migration.FAILED:
+                return "its release hook fails with the replaced data"
+            case _:
+                return ""
 
     def uses_replication_login(self, name: str) -> bool:
         declaration = self.read_declaration()
@@ -159,8 +174,7 @@ class DataKeeper(HostPart, DataGuard):
     def build_status(self, name: str) -> DataStatus:
         view = self.read_view(name)
         known, backups = view.known, view.declaration.backups
-        reports = dict(view.read_reports(name))
-        reports[view.own_id] = self._records.own_reports.get(name, DataReport())
+        reports = view.read_all_reports(name)
         states = {
             member_id: report.backup
             for member_id, report in reports.items()

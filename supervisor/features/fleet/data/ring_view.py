@@ -129,6 +129,18 @@ class RingView:
             ):
                 yield self.own_id, name
 
+    def read_all_reports(self, name: str) -> dict[str, DataReport]:
+        """Return the believed reports, including this host's own."""
+        own = self.records.own_reports.get(name, DataReport())
+        return {**self.read_reports(name), self.own_id: own}
+
+    def list_switched_members(self) -> set[str]:
+        """Return the hosts whose data directory has the latest generation."""
+        reports = self.read_all_reports(self.name)
+        return {
+            key for key, item in reports.items() if item.holds_known and item.known == self.known
+        }
+
     def list_holders(self) -> tuple[Holder, ...]:
         return tuple(
             Holder(

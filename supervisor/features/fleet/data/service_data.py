@@ -43,6 +43,7 @@ from supervisor.features.fleet.data import checkpoints, observer
 from supervisor.features.fleet.data.backups import ServiceBackups, read_location
 from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
+from supervisor.features.fleet.data.migrations import Migrator
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
@@ -71,6 +72,7 @@ class ServiceData:
         self._host, self._name, self._read_view, self._wake = host, name, read_view, wake
         self._service_name = name.partition(".")[0]
         self.backups = ServiceBackups(host, name, wake)
+        self._migrator = Migrator()
         self._transfer = Activity(host, self._service_name, wake, TRANSFER_RETRY_S)
         self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
         self._handover: Handover | None = None
@@ -108,6 +110,7 @@ class ServiceData:
             offer=self._handover.offer if self._handover else None,
             offer_problem=self._handing_over.problem,
             backup=self.backups.report,
+            migration=self._migrator.status,
         )
 
     # --- Decisions
@@ -116,6 +119,8 @@ class ServiceData:
         """Return why the service must not start now, or None."""
         self._starting, view = (prepared, config), self._read_view()
         self._wake()
+        if self.service is not None:
+            self._migrator.note_replacements(view, self.service)
         if (seen := self._observe(view, is_starting=True)) is None:
             return None
         obstacle = self._find_obstacle(view, seen)
@@ -147,7 +152,10 @@ class ServiceData:
         is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
         backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at)
-        return min(due_at, backup_at, *(time for time in retries if time > clock.now()))
+        migration_at = self._migrator.step(view, service)
+        return min(
+            due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
+        )
 
     def _get_release(self) -> tuple[PreparedRelease | None, Mapping[str, Any]]:
         """Return the release that runs or wants to start, and its configuration."""
@@ -321,6 +329,8 @@ class ServiceData:
         task = Switch(
             service=self._service_name, generation=known.number, has_staged_data=is_staged
         )
+        if known.is_replacement:
+            self._repeat_release_hook()
         former = await run_task(self._host, task)
         # The staged directory may have the mark of the host whose data it has.
         checkpoints.advance(view, view.records.get(self._name).checkpoint.owner)
@@ -329,6 +339,10 @@ class ServiceData:
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")
+
+    def _repeat_release_hook(self) -> None:
+        if self.service is not None:
+            self.service.release_hook.request_repeat()
 
     # --- Restores
 
@@ -424,6 +438,7 @@ class ServiceData:
         if not any(holder.is_assigned for holder in seen.reachable_holders):
             number = choose_next_number(seen.known, stored_number, clock.wall())
             generation = Generation(number, REPLACED_PREFIX + secrets.token_hex(8), origin)
+        self._repeat_release_hook()
         self._adopt(view, replace(seen, known=generation))
         checkpoints.advance(view, owner="")  # The former owner's backups are another line of data.
         self.backups.stop()  # This forgets their last failure.

@@ -56,6 +56,21 @@ def test_hook_runs_once_per_new_release(root: Root) -> None:
         assert count_hook_runs(host) == (6, 2)
 
 
+def test_replaced_data_gets_the_hooks_of_the_running_and_of_later_releases(root: Root) -> None:
+    with simulated(root) as host:
+        host.load("t/web")
+        install_package(root, V2, files=HOOKS)
+        host.load("t/web", force=True)
+        host.load(V1, force=True)
+        host.send_command("stop", name="web", replaces_data=True)
+    with simulated(root) as host:
+        host.send_command("start", name="web")
+        host.send_command("restart", name="web")
+        assert count_hook_runs(host) == (2, 1)
+        host.load(V2, force=True)
+        assert count_hook_runs(host) == (3, 2)
+
+
 def test_completion_is_still_published_after_downgrade(root: Root) -> None:
     with simulated(root) as host:
         host.load("t/web")

@@ -1,0 +1,39 @@
+"""An import makes every instance of the application run its release hook again."""
+
+from io import BytesIO
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from stead.hosts.database.access import Database
+from stead.hosts.database.importing import replace_database
+from stead.hosts.pause import Application, Instance
+from steadlib.errors import ConflictError
+from supervisor.model.messages.service import StartService, StopService
+
+
+def create_host(desired, *, is_current=True):
+    services = {"shop": SimpleNamespace(desired=desired, ready=desired == "up")}
+    return Mock(services=services, supports_replaced_data=is_current, **{"call.return_value": []})
+
+
+def import_dump(*hosts):
+    application = Application("shop", [Instance(host, "shop") for host in hosts], {}, "stead up")
+    replace_database(Database(hosts[0], "shop", "postgresql"), application, BytesIO())
+
+
+def test_a_stopped_instance_also_learns_of_the_import_and_stays_stopped():
+    running, stopped = create_host("up"), create_host("down")
+    import_dump(running, stopped)
+    stop, start = (call.args[0] for call in running.send.call_args_list)
+    assert stop == StopService(name="shop", replaces_data=True)
+    assert isinstance(start, StartService)
+    stopped.send.assert_called_once_with(stop)
+
+
+def test_a_host_that_would_skip_the_hook_is_refused_before_the_upload():
+    current = create_host("up")
+    with pytest.raises(ConflictError):
+        import_dump(current, create_host("up", is_current=False))
+    assert not current.method_calls
