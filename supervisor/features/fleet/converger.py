@@ -43,6 +43,7 @@ from supervisor.features.fleet.core.reports import Report
 from supervisor.features.fleet.core.state import HostSystem
 from supervisor.features.fleet.core.statuses import REASON_MAX
 from supervisor.features.fleet.core.validation import SUBJECT, validate_role
+from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.declared_services import DeclaredServices
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.host_setup import HostSetup
@@ -183,11 +184,16 @@ class Converger(HostPart):
             (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
         ]
+        data = [
+            (service.preparation.data_obstacle, host.parts[DataKeeper].describe_migration(name))
+            for name, service in host.services.items()
+        ]
         awaiting = [name for name, service in host.services.items() if service.is_awaiting_way]
         inputs = (
             record,
             specs,
             awaiting,
+            data,
             host.spec_errors,
             host.ring.lock.trust,
             self._claimed_roles,

@@ -94,10 +94,8 @@ class ServiceDriver:
             self.end_tasks(except_for=action)
         if (service := self._host.services.get(self._name)) is None:
             return status
-        if status.state is Convergence.CONVERGED and (
-            reason := self._host.parts[DataKeeper].describe_migration(self._name)
-        ):
-            status = build_pending(reason)
+        if status.state is Convergence.CONVERGED:
+            status = self._check_data(service) or status
         record = service.records.current
         job_release = str(record.choice.release) if service.spec.is_job and record.choice else ""
         return replace(status, version=record.pin, job_release=job_release)
@@ -115,6 +113,15 @@ class ServiceDriver:
             self._departure = None
         if except_for not in (Action.UNLOAD, Action.GIVE_WAY):
             self._awaits_jobs_since = None
+
+    def _check_data(self, service: Service) -> FleetService | None:
+        """Return the status of a service whose data needs a decision or a migration."""
+        keeper = self._host.parts[DataKeeper]
+        obstacle = service.preparation.data_obstacle
+        if obstacle is not None and obstacle.needs_operator and service.spec.should_run:
+            return build_blocked(obstacle.reason, obstacle.next_step)
+        reason = keeper.describe_migration(self._name)
+        return build_pending(reason) if reason else None
 
     def _update_memory(self, view: FleetView, *, is_assigned: bool) -> None:
         """Forget a service that is gone for good, or note that the present revision assigns it."""

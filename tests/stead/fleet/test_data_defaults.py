@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from hart.toml import dumps
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import apply, create_token, refuse
@@ -173,12 +173,14 @@ def test_reverted_data_waits_for_a_decision(fleet, environ, settings, is_whole_h
     environ |= BACKUP_KEY
     fleet.lose_host(fleet.hosts[1])
     host = fleet.hosts[0]
-    apply(fleet, render(settings).replace("h2 = []", ""), "--yes")
+    text = render(settings).replace("h2 = []", "")
+    apply(fleet, text, "--yes")
 
     revert_after_backup(fleet, host.root.path if is_whole_host else get_data_dir(host, "db"))
 
     assert host.process("db") is None
     assert check_status(host) == 12
+    assert "svc accept-data db" in apply(fleet, text, code=UnavailableError.exit_code).stderr
     succeed(host, *remedy)
     fleet.wait(15)
     assert host.serves("db")

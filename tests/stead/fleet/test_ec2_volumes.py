@@ -153,7 +153,7 @@ def test_an_instance_that_only_claims_the_new_role_gets_no_data(fleet):
     fleet.wait(30)
     fleet.lose_host(stack.web)
     fleet.wait(120)
-    text = stack.text.replace('roles = ["db"]', 'roles = ["web"]')
+    text = stack.text.replace('roles = ["db"]', 'roles = ["web"]\nseparate-data = true')
     result = stack.hosts[0].stead("apply", "-", "--yes", "--wait=120", stdin=text)
     assert result.returncode == 7
     assert not list_data(claimant, "db")

@@ -5,7 +5,7 @@ import pytest
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.template_rendering.rendering import get_proxy_routes
 from supervisor.service.jobs.job import read_history
-from tests.support.sim.fleet.data_worker import get_data_dir, list_data, simulating_data_worker
+from tests.support.sim.fleet.data_worker import get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import PACKAGE
 from tests.support.sim.fleet.sites import serving_sites
@@ -172,13 +172,12 @@ def test_the_data_returns_with_the_former_name_and_an_unchanged_release_migrates
 
     fleet.publish("t/web/2", MIGRATES)
     host, takes_data = fleet.hosts[0], 'data-from = "web"'
-    with simulating_data_worker(fleet):
-        apply(fleet, render("web"), "--yes")
-        (get_data_dir(host, "web") / "1").touch()
-        fleet.wait(30)
-        apply(fleet, render("site", takes_data, "crash = true"), "--yes", code=11)
-        assert (host.serves("web"), list_data(host, "web")) == (True, {"1"})
-        (get_data_dir(host, "web") / "2").touch()
-        apply(fleet, render("site", takes_data), "--yes")
+    apply(fleet, render("web"), "--yes")
+    (get_data_dir(host, "web") / "1").touch()
+    fleet.wait(30)
+    apply(fleet, render("site", takes_data, "crash = true"), "--yes", code=11)
+    assert (host.serves("web"), list_data(host, "web")) == (True, {"1"})
+    (get_data_dir(host, "web") / "2").touch()
+    apply(fleet, render("site", takes_data), "--yes")
     assert (host.serves("site"), list_data(host, "site")) == (True, {"1", "2"})
     assert (len(host.start_times("web", "release")), host.start_times("site", "release")) == (1, [])

@@ -61,6 +61,7 @@ def back_up_after_another_host(place):
         service="notes",
         location=Location(place=str(place), key="key", access="{}"),
         generation=1,
+        checkpoint=1,
         group=SavedGroup(),
         has_data=True,
         is_scheduled=True,

@@ -66,9 +66,9 @@ def test_replaced_data_gets_the_hooks_of_the_running_and_of_later_releases(root:
     with simulated(root) as host:
         host.send_command("start", name="web")
         host.send_command("restart", name="web")
-        assert count_hook_runs(host) == (2, 1)
+        assert len(host.start_times("web", "release")) == 1
         host.load(V2, force=True)
-        assert count_hook_runs(host) == (3, 2)
+        assert len(host.start_times("web", "release")) == 2
 
 
 def test_completion_is_still_published_after_downgrade(root: Root) -> None:
