@@ -66,7 +66,7 @@ from steadlib.files import translate_os_errors, write_atomic
 
 LISTEN_TIMEOUT_S: Final = 45.0  # Long enough for a server to start listening on a busy machine.
 # The cache format version. Increase it when trial runs start to collect more information.
-CACHE_FORMAT: Final = 8
+CACHE_FORMAT: Final = 9
 DEFAULTS_FILE: Final = "default.toml"
 # A dummy value for required variables that is long enough to serve as a key.
 DUMMY_VALUE: Final = "0123456789abcdef" * 4
@@ -504,8 +504,8 @@ class Trial:
             )
         service = self.session.plan.service
         shares_data = observations.second is not None and observations.second.shared
-        keeps_data = bool(observations.written or (service and service.data))
-        return find_concurrency_problem(observations, keeps_data=keeps_data), shares_data
+        declares_data = bool(service and service.data)
+        return find_concurrency_problem(observations, declares_data=declares_data), shares_data
 
     def summarize_not_listening(self, observations: Facts) -> TrialResult:
         """Summarize a run in which the program didn't listen on a port."""

@@ -360,6 +360,13 @@ def decide(
         else:
             reason = f"{schedule}: a run is due"
         return JobVerdict(JobAction.RUN, due, reason)
+    run = history.active_run
+    if schedule.overlap == Overlap.SKIP and run is not None and run.due:
+        # A run that began late, as during a deployment, still gets a whole interval to finish.
+        interval_ends_at = run.began_at + (due - anchor)
+        if now < interval_ends_at:
+            next_check_at = min(interval_ends_at, now + LEADER_POLL_S)
+            return JobVerdict(JobAction.WAIT, next_check_at, "the previous run began late")
     return _decide_while_busy(schedule, history, due)
 
 

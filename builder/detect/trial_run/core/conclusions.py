@@ -182,7 +182,7 @@ def choose_health_path(statuses: Mapping[str, int], guessed: str | None) -> str 
     return next((path for path in (guessed, *conventional, "/") if path in successful), None)
 
 
-def find_concurrency_problem(observations: Facts, *, keeps_data: bool) -> str | None:
+def find_concurrency_problem(observations: Facts, *, declares_data: bool) -> str | None:
     """Explain why two instances can't run concurrently on the same data.
 
     Return an empty string if they can. Return None if the result is inconclusive, for example
@@ -213,7 +213,8 @@ def find_concurrency_problem(observations: Facts, *, keeps_data: bool) -> str | 
         return f"a second instance returns HTTP {second_status}"
     if second.rewritten:
         return f"two instances would both modify {posixpath.basename(second.rewritten[0])}"
-    if keeps_data and not second.shared:
+    has_written_data = not all(map(CACHE_PATH.search, observations.written))
+    if (declares_data or has_written_data) and not second.shared:
         return None  # The instances did not use the same data, so the run proves nothing.
     return ""
 

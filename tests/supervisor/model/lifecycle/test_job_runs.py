@@ -121,6 +121,16 @@ def test_action_depends_on_due_time_overlap_policy_and_jitter(
     assert verdict.reason
 
 
+@pytest.mark.parametrize(
+    ("now", "busy", "action"),
+    [(160, True, JobAction.WAIT), (168, False, JobAction.RUN), (207, True, JobAction.SKIP)],
+)
+def test_a_run_that_began_late_does_not_cost_the_next_one(now, busy, action) -> None:
+    late = Run(id="late", due=100, began_at=147, outcome=JobOutcome.BEGUN)
+    history = JobHistory(anchor=100, runs=(late,) if busy else ())
+    assert decide(EVERY_MINUTE, history, busy=busy, now=now, jitter_s=0).action is action
+
+
 def test_missed_runs_are_caught_up_with_a_single_run() -> None:
     """After a day of downtime, a job runs once and then resumes its normal schedule."""
     now, history = 100_000.0, JobHistory(anchor=100)

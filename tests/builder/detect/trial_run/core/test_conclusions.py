@@ -292,10 +292,17 @@ def test_conflicts_between_two_instances_are_detected(
     """An empty string means that there is no conflict, and None means that this is unknown."""
     assert (
         find_concurrency_problem(
-            msgspec.convert({"second": second, "output": first_output}, Facts), keeps_data=True
+            msgspec.convert({"second": second, "output": first_output}, Facts), declares_data=True
         )
         == expected
     )
+
+
+@pytest.mark.parametrize(("path", "problem"), [("app/__pycache__/", ""), ("app/notes.json", None)])
+def test_a_cache_is_no_data_that_two_instances_must_share(path: str, problem: str | None) -> None:
+    second = HEALTHY_SECOND_INSTANCE | {"shared": False}
+    facts = msgspec.convert({"second": second, "written": [path]}, Facts)
+    assert find_concurrency_problem(facts, declares_data=False) == problem
 
 
 @pytest.mark.parametrize(("status", "path"), [(200, "/health"), (503, "/health"), (404, "/")])
