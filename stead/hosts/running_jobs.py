@@ -13,19 +13,18 @@ from typing import Any, Final, NamedTuple, Protocol
 from stead.hosts.host import map_concurrently
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import describe_duration
+from steadlib.limits import JOB_WAIT_S
 from supervisor.cli.options import seconds_option
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 
-# The hosts are locked during the wait, so a job that hangs must not block them for long.
-WAIT_S: Final = 300.0
 POLL_S: Final = 1.0
 # The services on each `JobHost` that a stop affects.
 # A mapping's key type is invariant, so this admits all classes that implement the protocol.
 Scope = Mapping[Any, Collection[str]]
 
 wait_option = seconds_option(
-    "--wait", "wait_s", f"Wait up to SECONDS for running jobs [default: {WAIT_S:g}]."
+    "--wait", "wait_s", f"Wait up to SECONDS for running jobs [default: {JOB_WAIT_S:g}]."
 )
 
 
@@ -78,7 +77,7 @@ def read_running(scope: Scope) -> list[RunningJob]:
     ]
 
 
-def plan(scope: Scope, wait_s: float = WAIT_S) -> list[str]:
+def plan(scope: Scope, wait_s: float = JOB_WAIT_S) -> list[str]:
     """Describe what `finish` would do with the jobs that are running now."""
     if not wait_s:
         return [f"interrupt {job}" for job in read_running(scope)]
@@ -106,7 +105,7 @@ def wait(scope: Scope, wait_s: float) -> list[RunningJob]:
     return jobs
 
 
-def finish(scope: Scope, wait_s: float = WAIT_S) -> None:
+def finish(scope: Scope, wait_s: float = JOB_WAIT_S) -> None:
     """Wait for the running jobs, and warn about each one that the caller may interrupt."""
     for job in wait(scope, wait_s):
         # A job that only loses its database connection may still finish, and must not run twice.

@@ -20,12 +20,13 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError
+from steadlib.limits import JOB_WAIT_S
 
 DELETIONS_MAX: Final = 1000  # S3 deletes at most this many objects in one call.
 
 
 def tear_down(
-    fleet: FleetFile, wait_s: float = running_jobs.WAIT_S, *, purge: bool, yes: bool
+    fleet: FleetFile, wait_s: float = JOB_WAIT_S, *, purge: bool, yes: bool
 ) -> tuple[list[str], list[str]]:
     """Return the instances that were terminated, and a description of what is kept."""
     with closing(Account(fleet)) as account:

@@ -41,7 +41,7 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
 from steadlib.files import read_text, write_atomic
-from steadlib.limits import HOST_FILE_MAX
+from steadlib.limits import HOST_FILE_MAX, JOB_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.messages import FleetState, GetFleet
 
@@ -72,7 +72,7 @@ def down(
     destination = require_login(fleet, "on each host, run stead sup uninstall")
     say(f"using the fleet {fleet.name} from {fleet.source}")
     kept: list[str] = []
-    wait_s = running_jobs.WAIT_S if wait_s is None else wait_s
+    wait_s = JOB_WAIT_S if wait_s is None else wait_s
     if destination is Destination.THIS_MACHINE:
         stopped = stop_local_fleet(fleet, wait_s, purge=purge, yes=yes)
     elif destination is Destination.AWS:

@@ -36,6 +36,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
+from steadlib.limits import JOB_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
@@ -157,7 +158,7 @@ def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) ->
         hosts.refuse_if_in_fleet()  # Do not ask first.
         project = hosts.project
         jobs = job_scopes.select_project(hosts)
-        wait_s = running_jobs.WAIT_S if wait_s is None else wait_s
+        wait_s = JOB_WAIT_S if wait_s is None else wait_s
         stop = f"stop {project.service} on {', '.join(host.label for host in hosts.configured)}"
         confirm_plan([*running_jobs.plan(jobs, wait_s), stop], yes=yes)
         hosts.lock("down")

@@ -360,18 +360,20 @@ def decide(
         else:
             reason = f"{schedule}: a run is due"
         return JobVerdict(JobAction.RUN, due, reason)
+    return _decide_while_busy(schedule, history, due, now)
+
+
+def _decide_while_busy(
+    schedule: Schedule, history: JobHistory, due: float, now: float
+) -> JobVerdict:
+    """Decide what to do about a run that is due while the previous run is still in progress."""
     run = history.active_run
     if schedule.overlap == Overlap.SKIP and run is not None and run.due:
         # A run that began late, as during a deployment, still gets a whole interval to finish.
-        interval_ends_at = run.began_at + (due - anchor)
+        interval_ends_at = run.began_at + due - get_last_handled(history, now)
         if now < interval_ends_at:
             next_check_at = min(interval_ends_at, now + LEADER_POLL_S)
             return JobVerdict(JobAction.WAIT, next_check_at, "the previous run began late")
-    return _decide_while_busy(schedule, history, due)
-
-
-def _decide_while_busy(schedule: Schedule, history: JobHistory, due: float) -> JobVerdict:
-    """Decide what to do about a run that is due while the previous run is still in progress."""
     if schedule.overlap == Overlap.REPLACE:
         return JobVerdict(JobAction.REPLACE, due, f"{schedule}: the next run is due")
     if history.queued_due_at:

@@ -21,10 +21,10 @@ from typing import Final
 
 from msgspec import Struct
 
+from hart.runtime.local_files import SQL_SERVERS
 from supervisor.features.fleet.core.data_reports import Generation
 
-SQL_SERVERS: Final = ("postgresql", "mariadb")
-DATA_SERVERS: Final = (*SQL_SERVERS, "redis")
+DATA_SERVERS: Final = (*sorted(SQL_SERVERS), "redis")
 # The data of these packages names its host, so it is never moved or restored unasked.
 HOST_BOUND_PACKAGES: Final = ("etcd", "rabbitmq")
 

@@ -19,6 +19,7 @@ from typing import Any, Final, assert_never
 
 from msgspec.structs import replace
 
+from hart.runtime.local_files import SQL_SERVERS
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -33,7 +34,6 @@ from supervisor.features.fleet.core.data_reports import (
     choose_next_number,
 )
 from supervisor.features.fleet.core.data_states import (
-    SQL_SERVERS,
     Situation,
     Verdict,
     decide,
