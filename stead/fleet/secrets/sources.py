@@ -10,7 +10,6 @@
 from __future__ import annotations
 
 import os
-from typing import Final
 
 from hart.config.secret_names import generate_secret
 from stead.fleet.fleet_file import FleetFile, to_variable
@@ -24,8 +23,6 @@ from supervisor.features.notifications.message import (
     validate_webhook_url,
 )
 from supervisor.model.secrets.stored_form import encode_secret
-
-SOPS_PREFIX: Final = "ENC[AES256_GCM,"
 
 
 def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:
@@ -47,9 +44,6 @@ def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str
     if not value.strip():
         raise _build_missing_error(fleet, needed)
     value = decode_secret_input(os.fsencode(value), subject)
-    if value.startswith(SOPS_PREFIX):
-        advice = "run the command through sops exec-env"
-        raise UsageError(subject, "is still encrypted by SOPS; nothing was published", next=advice)
     if key.group == SECRETS_GROUP and key.key == URL_SECRET_NAME:
         return validate_webhook_url(value, subject)
     return encode_secret(value, subject)

@@ -8,13 +8,23 @@ one. Backups, restores and changes of a secret's readers copy the stored form un
 
 from __future__ import annotations
 
-from steadlib.errors import LimitError
+from typing import Final
+
+from steadlib.errors import LimitError, UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import BYTE_ORDER_MARK
 
+SOPS_PREFIX: Final = "ENC[AES256_GCM,"
+
 
 def encode_secret(value: str, subject: str) -> str:
-    """Return the stored form of a non-empty value. Raise LimitError if it is too large."""
+    """Return the stored form of a non-empty value, unless it is encrypted or too large."""
+    if value.startswith(SOPS_PREFIX):
+        raise UsageError(
+            subject,
+            "is still encrypted by SOPS, so it was not stored",
+            next="decrypt the value with sops decrypt, or run the command through sops exec-env",
+        )
     if value.startswith(BYTE_ORDER_MARK):
         value = BYTE_ORDER_MARK + value
     if value.endswith(("\n", "\r")):

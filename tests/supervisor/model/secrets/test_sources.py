@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from steadlib.errors import DeniedError, FormatError, LimitError, SteadError
+from steadlib.errors import DeniedError, FormatError, LimitError, SteadError, UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
 from supervisor.model.cloud import Clouds
@@ -122,6 +122,11 @@ def test_a_service_gets_exactly_the_value_that_was_encoded_for_the_ring(value: s
 def test_a_secret_that_an_earlier_version_stored_keeps_its_value() -> None:
     """An upgrade must not change what a running service gets."""
     assert read("ring:web.default/key", ring="first\nsecond\n") == "first\nsecond"
+
+
+def test_a_value_that_sops_has_not_decrypted_is_not_stored() -> None:
+    with pytest.raises(UsageError):
+        encode_secret("ENC[AES256_GCM,data:c2VjcmV0,iv:aXY=,tag:dGFn,type:str]", "secret")
 
 
 def test_a_value_that_hosts_would_refuse_as_too_large_is_not_stored() -> None:
