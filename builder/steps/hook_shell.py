@@ -65,23 +65,10 @@ def adapt_hooks(session: Session, tree: Path) -> None:
             _rewrite(path, replace_service_path(hook, session.ident.name))
         for path in _list_files(tree / "config"):
             _rewrite(path, replace_service_path(path.read_bytes(), session.ident.name))
-        _warn_about_fixed_paths(session, tree / "default.toml")
         if "core/nginx" in resolved.aliases:  # Its replacement chooses hab if the host has it.
             for path in _list_files(tree / "config"):
                 if path.suffix == ".conf":
                     _rewrite(path, NGINX_USER.sub(b"", path.read_bytes()))
-
-
-def _warn_about_fixed_paths(session: Session, defaults: Path) -> None:
-    """Warn about a default that names /hab/svc/PACKAGE, because only a template can be adapted."""
-    name = session.ident.name
-    text = defaults.read_bytes() if defaults.is_file() else b""
-    if replace_service_path(text, name) != text:
-        session.reporter.warning(
-            f"default.toml names /hab/svc/{name}, which exists only for a service named {name} "
-            "under the root /hab; next: otherwise, as in a fleet on localhost, set that key to the "
-            "service's real directory"
-        )
 
 
 def _list_files(directory: Path) -> list[Path]:

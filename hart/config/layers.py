@@ -32,6 +32,7 @@ from steadlib.text import decode_text
 
 # Size limit of HAB_<NAME>, equal to the kernel's limit for one variable (MAX_ARG_STRLEN).
 CONFIG_ENVIRONMENT_MAX: Final = 128 * KIB
+PACKAGE_LAYER: Final = "package"  # The name of the layer with the defaults.
 __all__ = [
     "Problem",
     "Schema",
@@ -90,7 +91,7 @@ def host_layers(
     The result is a list of (layer name, values) pairs in order of increasing precedence.
     """
     layers: list[tuple[str, Mapping[str, object]]] = [
-        ("package", _load_defaults(default_config, f"default.toml of {ident}"))
+        (PACKAGE_LAYER, _load_defaults(default_config, f"default.toml of {ident}"))
     ]
     layers.append(("environment", environment_layer(name, environ)))
     if (text := read_optional(user_file, limit=TOML_MAX)) is not None:

@@ -20,6 +20,8 @@ from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
+from hart.config.layers import PACKAGE_LAYER, layered
+from hart.config.misread_values import refuse_misread_values
 from hart.config.secret_reference import RING, references, refuse_other_groups
 from hart.ident import Ident
 from hart.keys.cache import KeyCache, KeyKind, parse_key
@@ -269,6 +271,13 @@ class GroupCheck:
         if problems:
             summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
             raise ConfigError(str(self._group), summary)
+        if self._spec is not None:
+            refuse_misread_values(
+                release.metadata,
+                *layered([(PACKAGE_LAYER, release.defaults), ("file", config)]),
+                group=str(self._group),
+                service_dir=self._host.root.service(self._spec.name),
+            )
         ports = release.list_ports(config)
         keeps_ports = ports == (running or release).list_ports(self._current_config)
         # A key that the group already has was pointed out when it was added.

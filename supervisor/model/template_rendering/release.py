@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import Schema, host_layers, layered
+from hart.config.misread_values import refuse_misread_values
 from hart.config.schema import Problem
 from hart.config.secret_names import is_internal_secret, is_secret
 from hart.config.secret_reference import refuse_other_groups
@@ -626,6 +627,18 @@ def merge_and_validate_config(
             error = _build_schema_error(spec, prepared, problems)
             raise redact_error(host, error, prepared, cfg, secrets)
     return {**cfg, **web_section}, origins
+
+
+def check_for_misread_values(
+    host: RenderHost, spec: ServiceSpec, prepared: PreparedRelease, document: ConfigDocument | None
+) -> None:
+    """Raise ConfigError if a new service or configuration has a value that would be misread."""
+    refuse_misread_values(
+        prepared.package.metadata,
+        *layered(collect_layers(host, spec, prepared, document)),
+        group=str(spec.service_group),
+        service_dir=host.root.service(spec.name),
+    )
 
 
 def _build_schema_error(

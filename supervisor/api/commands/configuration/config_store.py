@@ -36,6 +36,7 @@ from supervisor.model.template_rendering.disclosure import Disclosure, redact_co
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,
+    check_for_misread_values,
     configure_newest,
     merge_and_validate_config,
     prepare_release,
@@ -169,9 +170,9 @@ async def store_for_release(host: Host, edit: ConfigEdit, release: Ident | None)
     for service in list_local_services(host, group):
         if (package := await ensure_package(host, service, release)) is not None:
             with host.journal.redactor.restore_in_errors(privileged=edit.privileged):
-                merge_and_validate_config(
-                    host, service.spec, prepare_release(host, service.spec, package), document
-                )
+                prepared = prepare_release(host, service.spec, package)
+                merge_and_validate_config(host, service.spec, prepared, document)
+                check_for_misread_values(host, service.spec, prepared, document)
     await host.ring.put(
         make_config_key(group),
         replace(document, uses_rollout=True).encode_body(),
@@ -302,6 +303,7 @@ def predict_effect(
         old_cfg, _ = configure_newest(host, service.spec, prepared, host.group_configs).result
     secrets = service.secrets.get_values(starting=False)
     cfg, _ = merge_and_validate_config(host, service.spec, prepared, document, secrets)
+    check_for_misread_values(host, service.spec, prepared, document)
     changed_keys = diff_configs(
         redact_config(prepared, old_cfg, disclosure),
         redact_config(prepared, cfg, disclosure),

@@ -55,6 +55,7 @@ from supervisor.model.spec.windows import describe_missing_dst
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.template_rendering.release import (
     RenderHost,
+    check_for_misread_values,
     configure_newest,
     merge_and_validate_config,
     prepare_release,
@@ -325,6 +326,9 @@ async def admit(
         host, spec, prepared, host.group_configs, pinned_version=config_version
     ).rejection_reason:
         say(rejection)
+    if host.specs.get(spec.name) is None:
+        newest_document = document or host.group_configs.current(spec.service_group)
+        check_for_misread_values(host, spec, prepared, newest_document)
     release = None
     with suppress(SteadError):  # A service with a damaged record can still be loaded.
         release = ident_of(read_table(host.root.sup / f"running/{spec.name}.toml").get("release"))
