@@ -588,6 +588,9 @@ _stead_callback download
 _stead_callback verify
 _stead_callback clean
 _stead_callback unpack
+if [[ -n "$pkg_source" && -d "$PLAN_CONTEXT/$pkg_dirname" && -z "$(ls -A "$SRC_PATH" 2>/dev/null)" ]]; then
+  exit_with "the source is in $PLAN_CONTEXT/$pkg_dirname, but the build reads $SRC_PATH: delete the former, and begin do_unpack with: cd \"\$HAB_CACHE_SRC_PATH\"" 21
+fi
 _stead_phase=flags
 _stead_tell flags
 if [[ -d "$SRC_PATH" && -n "$pkg_source" ]]; then

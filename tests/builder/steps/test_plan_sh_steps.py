@@ -311,6 +311,34 @@ def test_package_without_scaffolding_library_is_rejected_as_scaffolding(workshop
     assert "it has no lib/scaffolding.sh" in "".join(caught.value.data["tail"])
 
 
+@pytest.mark.parametrize("is_misplaced", [True, False])
+def test_a_source_that_is_unpacked_beside_the_plan_is_refused(
+    workshop: Workshop, *, is_misplaced: bool
+) -> None:
+    """The later callbacks would otherwise package an empty source directory."""
+    change_directory = "" if is_misplaced else 'cd "$HAB_CACHE_SRC_PATH"'
+    text = f"""
+        pkg_name=small
+        pkg_version=1
+        pkg_source=https://example.org/small-1.tar.gz
+        pkg_shasum={"0" * 64}
+        do_download() {{ :; }}
+        do_verify() {{ :; }}
+        do_unpack() {{
+          {change_directory}
+          mkdir -p small-1 && touch small-1/file
+        }}
+        do_build() {{ :; }}
+        do_install() {{ cp -R . "$pkg_prefix"; }}
+    """
+    plan_dir = write_plan_sh(workshop, text)
+    if is_misplaced:
+        with pytest.raises(BuildError):
+            workshop.build(plan_dir)
+    else:
+        assert (workshop.install(workshop.build(plan_dir)).path / "file").exists()
+
+
 def test_a_placeholder_version_is_replaced_by_the_plan_itself(workshop: Workshop) -> None:
     """Plans for nightly builds do this by overriding update_pkg_version."""
     text = """

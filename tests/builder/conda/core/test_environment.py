@@ -50,6 +50,7 @@ def test_a_cxx_compiler_adds_its_library_to_the_runtime_dependencies():
         ("core/jre8", "openjdk/8"),
         ("core/go22", "go/1.22"),
         # The exact version is preferred, and any 8.x is the fallback.
+        ("core/node/22", "nodejs/22"),
         ("core/node/8.9.0/20171108183302", "nodejs/8.9.0,8"),
         ("core/cacerts/2021.10.26", "ca-certificates"),
     ],
