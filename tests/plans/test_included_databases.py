@@ -281,6 +281,48 @@ CLIENTS = {
     "mariadb": "MYSQL_PWD=secret mariadb --no-defaults -h127.0.0.1 -P$PGPORT -u{user} {database} "
     "-e '{sql}'",
 }
+CREATE_BY_HAND = {
+    "postgresql": "psql -Upostgres -c \"CREATE USER manual PASSWORD 'secret'\"",
+    "mariadb": 'mariadb --no-defaults --socket=tables/mariadb.sock --user="$(id -un)" '
+    "-e \"GRANT SELECT ON app.* TO manual IDENTIFIED BY 'secret'\"",
+}
+
+
+@pytest.mark.parametrize("kind", CLIENTS)
+def test_a_deleted_account_loses_its_login_and_keeps_its_data(tmp_path, monkeypatch, kind):
+    workshop = Workshop(tmp_path)
+    root = workshop.root
+    monkeypatch.setattr(databases, "ROOT", root)
+    monkeypatch.setattr(databases, "can_switch_user", lambda: False)
+    package = install_archives(build_server(kind, "debian"), root, workshop.keys)
+    runner = create_runner(root, kind, package)
+
+    def can_run(user, database, sql="SELECT 1"):
+        command = CLIENTS[kind].format(user=user, database=database, sql=sql)
+        return runner.try_run("sh", "-c", command).ok
+
+    def apply(*names, **tables):
+        accounts = {name: {"password": "secret"} for name in names}
+        body = dumps({"accounts": accounts, **tables}).encode()
+        host.send_command("config apply", group=f"{kind}.default", body=body, replace=True)
+
+    with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
+        run_svc(root, "load", str(package.ident), "--wait=120")
+        apply("app", "shop", application={"user": "project", "database": "store"})
+        until("the accounts exist", partial(can_run, "project", "store"), interval_s=0.5)
+        assert can_run("shop", "shop", "CREATE TABLE orders (id INT)")
+        assert runner.try_run("sh", "-c", CREATE_BY_HAND[kind]).ok
+
+        apply("app")
+        until("shop has no login", lambda: not can_run("shop", "shop"), interval_s=0.5)
+        assert not can_run("project", "store")
+        assert can_run("app", "app")
+        assert can_run("manual", "app")
+
+        apply("shop")
+        until("shop has its data", partial(can_run, "shop", "shop", "SELECT * FROM orders"))
+        apply()
+        until("the last account has no login", lambda: not can_run("shop", "shop"), interval_s=0.5)
 
 
 @pytest.mark.parametrize("kind", CLIENTS)

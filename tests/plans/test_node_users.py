@@ -104,7 +104,7 @@ def host(tmp_path):
         "login.defs": "UID_MIN 1000\nCREATE_HOME yes\n",
     }.items():
         (etc / name).write_text(text)
-    return users.Host(str(tmp_path))
+    return users.Host(tmp_path / "managed-users", str(tmp_path))
 
 
 def apply(host, config):
@@ -152,6 +152,24 @@ def test_account_is_created_repaired_locked_and_removed(host, tmp_path):
     assert apply(host, config)[0] == 0
     assert set(host.read().users) == {"root", "carol"}
     assert not (tmp_path / "home/alice").exists()
+
+
+def test_a_deleted_entry_locks_the_account_and_keeps_its_files(host, tmp_path):
+    config = {"users": {"alice": {"ssh_keys": [KEY]}}}
+    apply(host, config)
+    assert apply(host, {})[0] == 0
+    assert host.read().users["alice"].locked
+    assert host.read().users["alice"].keys == (KEY,)
+    assert not host.read().users["carol"].locked
+
+    apply(host, config)
+    assert not host.read().users["alice"].locked
+
+
+def test_an_unmanaged_account_keeps_its_login(host):
+    apply(host, {"users": {"carol": {"shell": "/bin/sh"}}})
+    assert apply(host, {"users": {"carol": {"state": "unmanaged", "groups": []}}}) == (0, [])
+    assert apply(host, {}) == (0, [])
 
 
 def test_a_link_in_a_home_directory_is_not_followed(host, tmp_path):

@@ -3,10 +3,10 @@
     node_users.py FILE            check and repair periodically; SIGHUP reloads and checks now
     node_users.py --check FILE    print the differences and exit with 1 if there are any
 
-Unlisted users and groups, and accounts below FIRST_ID, are never changed. A listed user gets
-exactly the listed supplementary groups and keys. Accounts are locked through their expiry date,
-which also blocks SSH keys. Keys are written without following symlinks, because this program runs
-as root and users control their home directories.
+A listed user gets exactly the listed supplementary groups and keys, and is locked when the entry is
+deleted. Other users and groups, and accounts below FIRST_ID, are never changed. Accounts are locked
+through their expiry date, which also blocks SSH keys. Keys are written without following symlinks,
+because this program runs as root and users control their home directories.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ class Account:
 class System:
     users: Mapping[str, Account]
     groups: Mapping[str, int]
+    managed: frozenset[str] = frozenset()  # The users that an earlier configuration has listed.
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,8 @@ def differences(wanted: Mapping[str, Any], system: System) -> Iterator[Change]:
     for name, group in wanted["groups"].items():
         yield from group_differences(name, group.get("gid"), system)
     for name, user in wanted["users"].items():
+        if user.get("state") == "unmanaged":
+            continue
         account = system.users.get(name)
         if account is not None and account.uid < FIRST_ID:
             yield Change(name, f"belongs to the system (uid {account.uid}) and is left alone")
@@ -77,6 +80,23 @@ def differences(wanted: Mapping[str, Any], system: System) -> Iterator[Change]:
             yield plan_creation(name, user, own_group=name not in system.groups)
         else:
             yield from user_differences(name, user, account)
+    for name in list_deleted_users(wanted, system):
+        yield Change(name, "is no longer listed", lock_commands(name, system.users[name]))
+
+
+def list_deleted_users(wanted: Mapping[str, Any], system: System) -> list[str]:
+    """Return the users who can still log in, although their entries have been deleted."""
+    return [
+        name
+        for name in sorted(system.managed - wanted["users"].keys())
+        if (account := system.users.get(name)) and account.uid >= FIRST_ID and not account.locked
+    ]
+
+
+def select_managed_users(wanted: Mapping[str, Any], system: System) -> frozenset[str]:
+    """Return the users to remember. A deleted one is forgotten once the account is locked."""
+    listed = [name for name, user in wanted["users"].items() if user.get("state") != "unmanaged"]
+    return frozenset([*listed, *list_deleted_users(wanted, system)])
 
 
 def group_differences(name: str, gid: int | None, system: System) -> Iterator[Change]:
@@ -126,12 +146,14 @@ def kill_commands(account: Account) -> tuple[tuple[str, ...], ...]:
     return (("pkill", "-KILL", "-U", str(account.uid)),)
 
 
+def lock_commands(name: str, account: Account) -> tuple[tuple[str, ...], ...]:
+    return (("usermod", "--expiredate", "1", name), *kill_commands(account))
+
+
 def user_differences(name: str, user: Mapping[str, Any], account: Account) -> Iterator[Change]:
     locked = user.get("state") == "locked"
     if locked and not account.locked:
-        yield Change(
-            name, "is not locked", (("usermod", "--expiredate", "1", name), *kill_commands(account))
-        )
+        yield Change(name, "is not locked", lock_commands(name, account))
     elif account.locked and not locked:
         yield Change(name, "is locked", (("usermod", "--expiredate", "", name),))
     for attribute, option in (("uid", "--uid"), ("comment", "--comment"), ("shell", "--shell")):
@@ -175,10 +197,14 @@ def parse_keys(lines: Iterable[str]) -> tuple[str, ...]:
 
 
 class Host:
-    """A host's accounts. Tests set `prefix` to a directory that contains /etc and the homes."""
+    """A host's accounts. Tests set `prefix` to a directory that contains /etc and the homes.
 
-    def __init__(self, prefix: str = "") -> None:
+    `managed_file` has the names of the users that the configuration has listed.
+    """
+
+    def __init__(self, managed_file: Path, prefix: str = "") -> None:
         self.prefix = prefix
+        self._managed_file = managed_file
 
     def read(self) -> System:
         groups, members = {}, dict[str, set[str]]()
@@ -201,7 +227,23 @@ class Host:
             users[name] = Account(
                 **{**vars(account), "keys": self._keys(account) if account.uid >= FIRST_ID else ()}
             )
-        return System(users, groups)
+        return System(users, groups, self._read_managed())
+
+    def _read_managed(self) -> frozenset[str]:
+        try:
+            return frozenset(self._managed_file.read_text().split())
+        except FileNotFoundError:
+            return frozenset()
+
+    def record_managed(self, names: frozenset[str]) -> None:
+        if names == self._read_managed():
+            return
+        temporary = self._managed_file.with_suffix(".new")
+        with temporary.open("w") as file:
+            file.writelines(f"{name}\n" for name in sorted(names))
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(self._managed_file)
 
     def _rows(self, name: str, fields: int) -> list[list[str]]:
         text = Path(f"{self.prefix}/etc/{name}").read_text(errors="surrogateescape")
@@ -306,11 +348,13 @@ def check(
 ) -> int:
     """Report or repair the differences and return how many remain."""
     for _ in range(2 if repair else 1):  # The second pass adds the keys of new accounts.
-        changes = list(differences(wanted, host.read()))
+        system = host.read()
+        changes = list(differences(wanted, system))
         if not repair:
             for change in changes:
                 say(f"{change.subject}: {change.difference}")
             return len(changes)
+        host.record_managed(select_managed_users(wanted, system))
         left = 0
         for change in changes:
             error = host.repair(change)
@@ -335,7 +379,8 @@ def main() -> int:
         help="Directory that contains /etc and the home directories [default: /].",
     )
     options = parser.parse_args()
-    host = Host(options.prefix)
+    service_dir = options.file.absolute().parent.parent  # FILE is in its directory `config`.
+    host = Host(service_dir / "var/managed-users", options.prefix)
 
     def say(text: str) -> None:
         print(text, flush=True)

@@ -48,6 +48,13 @@ ALTER DATABASE "{{cfg.application.database}}" OWNER TO "{{cfg.application.user}}
 {{/if}}
 {{/each}}
 {{/if}}
+-- stead.account marks the accounts that have been listed, so that no other one loses its login.
+SELECT format(CASE WHEN is_listed THEN 'ALTER ROLE %I SET stead.account = true'
+    ELSE 'ALTER ROLE %1$I NOLOGIN PASSWORD NULL; ALTER ROLE %1$I RESET stead.account' END, rolname)
+  FROM pg_roles, LATERAL (SELECT
+    rolname IN ({{#each cfg.accounts}}'{{@key}}', {{/each}}'{{cfg.application.user}}') AS is_listed,
+    coalesce('stead.account=true' = ANY (rolconfig), false) AS is_marked) account
+  WHERE is_listed <> is_marked AND rolname <> 'postgres' \gexec
 {{#each cfg.accounts}}
 {{#if (lookup this "database")}}
 -- The database of another owner stays as it is, and the health check reports it.

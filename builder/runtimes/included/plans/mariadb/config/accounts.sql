@@ -3,6 +3,18 @@ SET SESSION sql_mode = 'NO_BACKSLASH_ESCAPES';
 -- Hooks and backups log in as the service's user, which can change after the first start.
 CREATE USER IF NOT EXISTS '{{pkg.svc_user}}'@'localhost' IDENTIFIED VIA unix_socket;
 GRANT ALL PRIVILEGES ON *.* TO '{{pkg.svc_user}}'@'localhost' WITH GRANT OPTION;
+-- This table has the accounts that have been listed, so that no other one loses its login.
+CREATE TABLE IF NOT EXISTS mysql.stead_accounts (name VARCHAR(128) COLLATE utf8mb4_bin PRIMARY KEY, is_listed BOOL);
+UPDATE mysql.stead_accounts SET is_listed = FALSE;
+{{#each cfg.accounts}}
+REPLACE INTO mysql.stead_accounts VALUES ('{{@key}}', TRUE);
+{{/each}}
+{{#if cfg.application.user}}
+REPLACE INTO mysql.stead_accounts VALUES ('{{cfg.application.user}}', TRUE);
+{{/if}}
+SET @deleted = (SELECT GROUP_CONCAT('`', name, '`@`%` IDENTIFIED VIA mysql_native_password USING ''invalid''') FROM mysql.stead_accounts WHERE NOT is_listed);
+EXECUTE IMMEDIATE IFNULL(CONCAT('ALTER USER IF EXISTS ', @deleted), 'DO 0');
+DELETE FROM mysql.stead_accounts WHERE NOT is_listed;
 {{#each cfg.accounts}}
 CREATE USER IF NOT EXISTS '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
 ALTER USER '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
