@@ -78,3 +78,28 @@ def test_empty_electors_do_not_replace_the_data_of_another_member(fleet):
     load(*fleet.hosts[:3])
     fleet.wait(120)
     assert "yes" not in list_answers(fleet)
+
+
+def test_a_new_member_learns_that_a_stopped_or_unreachable_one_has_served(fleet):
+    fleet.publish("acme/queue/1.0", {"hooks/init": "#!/bin/sh\n# GROUP_HAS_SERVED\ntrue\n"})
+    first, *others = fleet.hosts
+
+    def ask(host):
+        fleet.wait(60)
+        host.load("acme/queue")
+        answer = host.holder.starts["queue", "init"][-1].env["GROUP_HAS_SERVED"]
+        assert host.stead("svc", "unload", "queue").returncode == 0
+        return answer
+
+    assert ask(first) == "no"
+    assert ask(others[0]) == "no"
+    first.load("acme/queue")
+    assert first.stead("svc", "stop", "queue").returncode == 0
+    assert ask(others[0]) == "yes"
+    fleet.isolate(first)
+    assert ask(others[0]) == "yes"
+    fleet.heal()
+    assert first.stead("svc", "start", "queue").returncode == 0
+    assert ask(others[0]) == "yes"
+    assert first.stead("svc", "unload", "queue").returncode == 0
+    assert ask(others[0]) == "no"

@@ -26,6 +26,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
 from stead.fleet.implied.durability import find_durability_lines, imply_durability
+from stead.fleet.implied.etcd import find_etcd_lines, imply_etcd_passwords
 from stead.fleet.implied.jobs import find_job_lines, keep_repeated_jobs
 from stead.fleet.implied.logins import (
     Client,
@@ -92,6 +93,7 @@ def complete_file(
             *imply_routes(inputs),
             *imply_databases(inputs, clients),
             *imply_durability(inputs),
+            *imply_etcd_passwords(inputs),
             *imply_synchronous_commits(inputs),
             *imply_own_secrets(inputs, secret_names),
             *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
@@ -120,6 +122,7 @@ def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
     yield from find_isolation_lines(fleet, inputs.state)
     yield from find_job_lines(fleet, inputs.state)
     yield from find_durability_lines(inputs)
+    yield from find_etcd_lines(inputs)
     # An environment need not run every service. Hosts on AWS may have yet to be launched.
     idle_groups = {
         inputs.get_group(name)

@@ -207,6 +207,7 @@ class GroupMember:
     awaits_data: bool = False  # True if it is empty, and waits for the group's founder.
     # True if it has the leader topology, and has not started since its data directory was empty.
     lacks_data: bool = False
+    served_earlier: bool = False  # True if it does not serve now, but has served on its host.
     is_inactive: bool = False
     is_restarting: bool = False  # True if it has just served, and is expected to serve again soon.
     # A cache of the member's template data, used by template_rendering/core/context.py.
@@ -334,6 +335,14 @@ class Census:
             member
             for member in self.members(group)
             if (member.serving or member.is_restarting) and member.host_health in REACHABLE
+        )
+
+    def has_any_peer_served(self, group: ServiceGroup | str, member_id: str) -> bool:
+        """Return whether another member has ever served, even one that is stopped or cut off."""
+        return any(
+            member.serving or member.served_earlier
+            for member in (*self.members(group), *self.inactive.get(str(group), ()))
+            if member.sys.member_id != member_id and not member.is_removed
         )
 
     def visible_state(self, group: ServiceGroup | str) -> tuple[object, ...]:

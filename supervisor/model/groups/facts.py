@@ -256,6 +256,8 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
         values["awaits_data"] = True
     if member.lacks_data:
         values["lacks_data"] = True
+    if member.served_earlier:
+        values["served"] = True
     if member.has_tunnel_address:
         values["in_tunnel"] = True
     return values
@@ -344,6 +346,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         accepted_term=fact.integer("accepted_term", None),
         awaits_data=fact.table.get("awaits_data") is True,
         lacks_data=fact.table.get("lacks_data") is True,
+        served_earlier=fact.table.get("served") is True,
         has_tunnel_address=fact.table.get("in_tunnel") is True,
         is_inactive=is_inactive,
         is_restarting=fact.table.get("restarting") is True,

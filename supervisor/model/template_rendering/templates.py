@@ -38,6 +38,7 @@ RECOVERY_TERM: Final = "GROUP_RECOVERY_TERM"
 # The variable that tells hooks that the leader of a term has not failed, but is handing over.
 HANDOVER_TERM: Final = "GROUP_HANDOVER_TERM"
 GROUP_FOUNDER: Final = "GROUP_FOUNDER"  # The variable that lets a leader create the group's data.
+GROUP_HAS_SERVED: Final = "GROUP_HAS_SERVED"  # The variable that says whether a cluster exists.
 
 
 class Templates(Struct, frozen=True):
@@ -59,8 +60,11 @@ class Templates(Struct, frozen=True):
 
     @property
     def uses_founder(self) -> bool:
+        return self.init_mentions(GROUP_FOUNDER)
+
+    def init_mentions(self, variable: str) -> bool:
         init = self.templates.get("hooks/init")
-        return init is not None and init.mentions(GROUP_FOUNDER)
+        return init is not None and init.mentions(variable)
 
     def uses_relay(self, bind: str) -> bool:
         return any(template.mentions(get_relay_path(bind)) for template in self.templates.values())

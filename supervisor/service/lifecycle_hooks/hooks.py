@@ -19,6 +19,7 @@ from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import (
     GROUP_FOUNDER,
+    GROUP_HAS_SERVED,
     HANDOVER_TERM,
     LEADER_TERM,
     RECOVERY_TERM,
@@ -94,8 +95,14 @@ class ServiceHooks(ServicePart):
 
     def environment(self) -> dict[str, str]:
         """Return the environment variables for the hooks."""
-        assert self._service.run.prepared is not None
-        return {**hook_environment(self._service.run.prepared), **self._get_leader_env()}
+        host, prepared = self._service.host, self._service.run.prepared
+        assert prepared is not None
+        env = {**hook_environment(prepared), **self._get_leader_env()}
+        if prepared.templates.init_mentions(GROUP_HAS_SERVED):
+            group = self._service.spec.service_group
+            has_served = host.census.has_any_peer_served(group, host.sys.member_id)
+            env[GROUP_HAS_SERVED] = "yes" if has_served else "no"
+        return env
 
     async def run_command(
         self, argv: list[str], name: str, timeout_s: float | None

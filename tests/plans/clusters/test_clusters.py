@@ -3,6 +3,7 @@
 Each cluster runs on three real supervisors while clients write to it continuously.
 """
 
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
@@ -125,6 +126,22 @@ def test_a_cluster_keeps_its_writes(program, tmp_path):
         if program is not RabbitMQ:
             assert count_starts(restart_all) == [1, 1, 1]
         count_starts(crash_all)
+
+
+@pytest.mark.parametrize("program", [Etcd, RabbitMQ], ids=lambda program: program.name)
+def test_members_without_data_create_no_second_cluster(program, tmp_path):
+    with start_cluster(program, tmp_path) as lab:
+        for number in lab.hosts:
+            lab.run("svc", "stop", lab.name, on=number)
+        for number in (1, 2):
+            data = lab.root(number).service(lab.name) / "data"
+            subprocess.run(["find", data, "-mindepth", "1", "-delete"], check=True)
+        for number in (1, 2):
+            lab.run("svc", "start", lab.name, "--no-wait", on=number)
+            lab.until(
+                f"h{number} refuses to start",
+                lambda number=number: "an empty cluster" in lab.read_log(number, "init"),
+            )
 
 
 def test_an_empty_postgresql_member_blocks_a_failover_if_its_host_is_lost(tmp_path):

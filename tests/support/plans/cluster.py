@@ -218,10 +218,6 @@ def start_cluster(program, base):
             lab.until_all("are healthy", lab.is_healthy)
             first = lab.find_leader() if program.topology == "leader" else 0
             lab.until("the client has logged in", lambda: lab.call_client(first, "prepare") is None)
-            if program.later_settings:
-                lab.run(
-                    "config", "apply", lab.group, *program.later_settings, "--min-healthy-time=1s"
-                )
             lab.verify()
             yield lab
         finally:

@@ -31,7 +31,6 @@ def request(address, method, path, body, authorization=""):
 
 class Etcd:
     name = "etcd"
-    later_settings = ("initial_size=0",)
     secrets = ("root_password",)
     fixed_secrets = ()
     settings = ()
@@ -73,7 +72,6 @@ class Etcd:
 
 class RabbitMQ:
     name = "rabbitmq"
-    later_settings = ("bootstrap=false",)
     secrets = ("admin_password",)
     fixed_secrets = ("cookie",)
     settings = ()
@@ -122,7 +120,6 @@ class RabbitMQ:
 
 class PostgreSQL:
     name = "postgresql"
-    later_settings = ()
     secrets = ("superuser_password", "replication_password")
     fixed_secrets = ()
     settings = ("listen=*", "settings.synchronous_standby_names=ANY 1 (*)")
