@@ -258,9 +258,14 @@ def restore(
     subject = name
     if has_separate_data(state, name):
         subject = f"{name} on {state.name_members([host])[0]}"
-    steps = [f"replace the data of {subject} with {describe_source(point)}", f"restart {subject}"]
-    users = ", ".join([name, *state.fleet.declaration.list_clients(name)])
-    steps.append(f"run any release hook of {users} again, and restart its service")
+    steps = [
+        f"replace the data of {subject} with {describe_source(point)}",
+        f"restart {subject}, and run any release hook again",
+    ]
+    if clients := state.fleet.declaration.list_clients(name):
+        steps.append(
+            f"restart its clients if they have a release hook to run: {', '.join(clients)}"
+        )
     confirm_plan(steps, yes=yes)
     if moment is None:  # A newer backup may have been made while the operator was reading.
         request = replace(request, backup_id=point.backup_id)
@@ -283,7 +288,7 @@ def choose_restoring_host(
 ) -> str:
     """Return the named host, or the one that has the backup, or else the one that makes backups."""
     hosts = {state.name_members([host])[0]: host for host in list_reachable_hosts(state, service)}
-    advice = f"add --host with one of {', '.join(hosts)}"
+    advice = f"add --host with one of {', '.join(sorted(hosts))}"
     if hostname is not None:
         if hostname not in hosts:
             raise NotFoundError(hostname, f"is not a reachable host of {service}", next=advice)

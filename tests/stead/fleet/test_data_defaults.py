@@ -114,8 +114,10 @@ def test_each_hosts_separate_data_is_backed_up_and_restored(fleet, environ, sett
     assert first.stead("fleet", "restore", "--yes").returncode == ConflictError.exit_code
     succeed(first, "fleet", "restore", "--host=h1", "--yes")
     assert (list_data(first, "db"), list_data(second, "db")) == ({"1"}, {"2", "4"})
+    fleet.wait(70)  # The other host may be the next to need its newest backup.
 
     saved = [item for items in fleet.data_worker.backups.values() for item in items]
+    assert not any("4" in item.names for item in saved)
     backup_id = next(item.id for item in saved if item.names == {"2"})
     listed = json.loads(succeed(first, "fleet", "backup", "--list", "--json"))
     assert backup_id in [row["id"] for row in listed]

@@ -6,7 +6,7 @@
   group is therefore backed up once. If each member has separate data, each is responsible.
 - A backup is due on the schedule, and as soon as the last one lacks the current generation of the
   data, a secret or the running release. If the location is a directory, a backup is also due when
-  another host has made the last one.
+  another host has made the last one. With separate data, only the host's own restore counts.
 
 A *generation* is one line of a service's data: a restore or a move begins the next. Each host
 publishes a `BackupReport`, whose state has the backups' `place`, and the times of the last backup

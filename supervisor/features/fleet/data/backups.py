@@ -236,6 +236,9 @@ class ServiceBackups:
             self._digest, self._digest_since = digest, clock.now()
         schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
         now_s = clock.wall()
+        if self._is_separate:
+            # Another host's restore must not displace the backup that this host may need next.
+            generation = self.report.state.generation
         is_on_host = view.backup_place == HOST_PLACE
         wanted_digest = HOST_PLACE if is_on_host else digest
         due_s = backup_rules.find_due_time(self.report, schedule, generation, wanted_digest, now_s)

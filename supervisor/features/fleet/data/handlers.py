@@ -130,11 +130,10 @@ def observe_restore(host: Host, name: str) -> ChangeOutcome:
 def observe_migrations(view: RingView) -> ChangeOutcome:
     """Return whether the release hooks have been repeated for a service's restored data."""
     outcome = ChangeOutcome(ChangeState.APPLIED, f"service {view.name}")
-    for name, hostname, state in list_migrations(view):
-        hook, advice = (
-            f"the release hook of {name} on {hostname}",
-            f"stead --on {hostname} why {name}",
-        )
+    for name, member_id, state in list_migrations(view):
+        host_name = view.host.leases.get_member_name(bytes.fromhex(member_id))
+        hook = f"the release hook of {name} on {host_name}"
+        advice = f"stead --on {member_id[:8]} why {name}"
         if state is Migration.FAILED:
             reason = f"has been restored, but {hook} fails with that data"
             return ChangeOutcome(ChangeState.FAILED, outcome.subject, reason, advice)

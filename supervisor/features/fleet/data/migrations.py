@@ -28,7 +28,7 @@ def is_in_service(view: RingView) -> bool:
 
 
 def list_migrations(view: RingView) -> Iterator[tuple[str, str, Migration]]:
-    """Yield the service, hostname and state for each member that uses a service's data."""
+    """Yield the service, member ID and state for each member that uses a service's data."""
     # A client has no permit for the server's group, and can at most delay the result.
     server_reports = view.records.read_reports(view.name) | view.read_all_reports(view.name)
     for name in (view.name, *view.declaration.list_clients(view.name)):
@@ -40,8 +40,7 @@ def list_migrations(view: RingView) -> Iterator[tuple[str, str, Migration]]:
             # A host's report of its hook is outdated until that host knows the generation.
             is_informed = server_report.known == view.known
             state = reports.get(member_id, DataReport()).migration
-            hostname = view.host.leases.get_member_name(bytes.fromhex(member_id))
-            yield name, hostname, state if is_informed else Migration.PENDING
+            yield name, member_id, state if is_informed else Migration.PENDING
 
 
 def _list_replaced_servers(view: RingView, service: Service) -> Iterator[tuple[RingView, int]]:

@@ -336,6 +336,7 @@ class ServiceData:
         checkpoints.advance(view, view.records.get(self._name).checkpoint.owner)
         self._is_compared = True
         self._record_held(view, known if is_staged else None, staged="", has_had_files=False)
+        view.records.save(self._name, settings_digest="")  # This makes a backup due.
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")
@@ -442,7 +443,7 @@ class ServiceData:
         self._adopt(view, replace(seen, known=generation))
         checkpoints.advance(view, owner="")  # The former owner's backups are another line of data.
         self.backups.stop()  # This forgets their last failure.
-        view.records.save(self._name, is_accepted=True)
+        view.records.save(self._name, is_accepted=True, settings_digest="")
         self._wake()
         return origin
 
