@@ -24,8 +24,9 @@ DATA_VARIABLE: Final = re.compile(
     r"^[^#\n]*?\b(\w+)=[\"']?\{\{[\w ]*pkg\.svc_data_path\s*\}\}(?![\"']?/)", re.MULTILINE
 )
 # Matches `.first/`, where Stead records the directory's initial contents, an image's list of
-# volumes, and the caches and histories that programs leave in any home directory.
-NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$")
+# volumes, the caches and histories that programs leave in any home directory, and the PID files and
+# sockets that they delete when they exit.
+NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$|.*\.(?:pid|sock)$")
 # The working directory of a restore, inside a data directory that is on a separate disk.
 WORK_DIR_NAME: Final = ".stead"
 NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")

@@ -92,6 +92,12 @@ def test_unreplicated_data_on_several_hosts_is_refused(fleet, package, files, se
         apply(fleet, render(ON_HOSTS, service | line, 2), "--dry-run", code=12)
 
 
+def test_a_pid_file_is_not_data(fleet):
+    apply(fleet, render(ON_HOSTS), "--yes")
+    write(fleet, fleet.hosts[0], "server.pid")
+    apply(fleet, render(ON_HOSTS, host_count=2), "--dry-run", code=12)
+
+
 def test_a_service_that_has_written_files_gets_no_second_host_unasked(fleet):
     apply(fleet, render(ON_HOSTS), "--yes")
     write(fleet, fleet.hosts[0], "1")

@@ -26,8 +26,6 @@ from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
 
 WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
-# A program deletes these when it exits, which must not look like a loss of data.
-RUNTIME_SUFFIXES: Final = (".pid", ".sock")
 
 
 def get_kind(prepared: PreparedRelease | None) -> str:
@@ -52,7 +50,7 @@ def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     for parent, children, names in os.walk(directory):
         children[:] = set(children).difference(NON_DATA_ENTRIES)
         paths = (str(Path(parent, name).relative_to(directory)) for name in names)
-        if any(not (NOT_DATA.match(path) or path.endswith(RUNTIME_SUFFIXES)) for path in paths):
+        if any(not NOT_DATA.match(path) for path in paths):
             return True
     return False
 
