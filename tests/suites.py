@@ -47,8 +47,8 @@ SUITES = {
             "released/test_released.py::test_machine_readable_output_is_compatible_with_every_release",
             # The stored data of the other releases takes too long, and is left to `released`.
             "released/test_released.py::test_data_stored_by_a_release_is_still_readable[79fb560]",
-            "released/test_released.py::test_data_stored_by_a_release_is_still_readable[251fe427]",
-            "released/test_stored_project.py::test_the_backups_can_be_read[251fe427]",
+            "released/test_released.py::test_data_stored_by_a_release_is_still_readable[5c25f994]",
+            "released/test_stored_project.py::test_the_backups_can_be_read[5c25f994]",
             "released/test_upgrade.py::test_upgrade_and_downgrade_restart_no_service[newest-only]",
         ),
         dist="load",

@@ -20,18 +20,9 @@ from tests.support.released.situations import (
     read_record,
 )
 
-VERSION_0_3, VERSION_0_4 = "9d43c1ec", "251fe427"
-# The situations that broke scripts of 0.3.0, although no name had changed.
-CHANGED_IN_0_4 = {
-    "packages": {"source-binlink"},
-    "builds": {"build-new-plan", "init-beside-dockerfile-without-builder"},
-    "compose": {"init-beside-private-env-file"},
-    "services": {"session-verify"},
-    "waits": {
-        *("load-expires", "start-expires", "apply-expires", "stop-expires", "unload-expires"),
-        *("term-expires", "start-returns", "restart-returns"),
-    },
-}
+VERSION_0_4, VERSION_0_5 = "251fe427", "5c25f994"
+# The situations whose results differ from those of 0.4.0, although no name has changed.
+CHANGED_IN_0_5 = {"packages": {"source-binlink"}, "services": {"session-verify"}}
 CHAPTERS = [
     pytest.param(name, marks=[pytest.mark.network if chapter.network else pytest.mark.slow])
     for name, chapter in TABLE.chapters.items()
@@ -55,10 +46,10 @@ def test_situations_have_their_released_results(name: str, release: str, tmp_pat
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", CHAPTERS)
-def test_the_table_finds_what_0_4_0_has_changed(name: str, tmp_path: Path) -> None:
-    results = run(name, tmp_path, version=VERSION_0_4, packages_of=VERSION_0_3)
-    changes = find_changes(read_record(VERSION_0_3)[name], results)
-    assert set(changes) == CHANGED_IN_0_4.get(name, set()), changes
+def test_the_table_finds_what_0_5_0_has_changed(name: str, tmp_path: Path) -> None:
+    results = run(name, tmp_path, version=VERSION_0_5, packages_of=VERSION_0_4)
+    changes = find_changes(read_record(VERSION_0_4)[name], results)
+    assert set(changes) == CHANGED_IN_0_5.get(name, set()), changes
 
 
 def test_two_releases_have_recorded_every_situation() -> None:

@@ -126,7 +126,7 @@ def current_packages(
     [
         *(pytest.param(release, RELEASES, id=release) for release in RELEASES),
         # `make test` runs this case, which omits the packages of the other releases.
-        pytest.param("251fe427", ["251fe427"], id="newest-only"),
+        pytest.param("5c25f994", ["5c25f994"], id="newest-only"),
     ],
 )
 def test_upgrade_and_downgrade_restart_no_service(
@@ -243,6 +243,7 @@ def test_upgrade_and_downgrade_restart_no_service(
         ("89ebd8b4", CURRENT),
         ("9d43c1ec", CURRENT),
         ("251fe427", CURRENT),
+        ("5c25f994", CURRENT),
     ],
 )
 def test_the_service_commands_work_with_a_supervisor_of_another_version(

@@ -1,5 +1,8 @@
 """A fleet on SSH hosts is rebuilt from its backups, and its PostgreSQL is upgraded."""
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
 from hart.toml import dumps
@@ -7,6 +10,7 @@ from tests.support.lab.fleet_tutorial import list_hosts
 from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY
 from tests.support.lab.laptop import Exit
 from tests.support.lab.two_sites import NOTES, SHOP, create_repository, writing
+from tests.support.released.fleet_data import DATA_ARCHIVES, FILES, SETTINGS, extract_with_marks
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
@@ -66,6 +70,27 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
     bob.run("backup", "--test")
     bob.run("status")
     bob.run("apply", "--dry-run")
+
+
+@pytest.mark.parametrize("archive", DATA_ARCHIVES, ids=lambda path: path.stem)
+def test_the_recorded_backups_of_a_release_rebuild_its_fleet(lab, ann, archive):
+    (host,) = lab.boot(1)
+    ann.home.mkdir(parents=True, exist_ok=True)
+    extract_with_marks(archive, ann.home)
+    url, bucket = lab.create_bucket("backups"), ann.home / "bucket"
+    for path in filter(Path.is_file, bucket.rglob("*")):
+        upload = ("curl", "-sf", "--noproxy", "*", "-T", path, f"{url}/{path.relative_to(bucket)}")
+        subprocess.run([*lab.nsenter, *upload], check=True)
+    ann.enter_lab_network().folder = ann.home / "repository"
+    ann.env |= {**ACCESS_KEYS, "STEAD_BACKUP_KEY": (ann.home / "backup.key").read_text()}
+    ann.git("init", "--quiet")
+    list_hosts(ann, {host: ["web"]})
+
+    ann.run("apply", "--yes")
+
+    assert lab.run(host, "cat /hab/svc/uploads/var/settings").stdout == SETTINGS
+    for name, text in FILES.items():
+        assert lab.run(host, f"cat /hab/svc/uploads/data/{name}").stdout == text
 
 
 def test_postgresql_is_upgraded_with_its_standby_or_else_continues(lab, ann):

@@ -42,10 +42,12 @@ h3 = ["web"]
 [service.db]
 ident = "t/db"
 roles = ["db"]
+jobs = "each-host"
 
 [service.web]
 ident = "t/web"
 roles = ["web"]
+jobs = "each-host"
 update_strategy = "rolling"
 update.min_healthy_time = "3s"
 limits.nofile = 512
@@ -62,7 +64,7 @@ generate = true
 """
 REJECTED_FILE = GOOD_FILE.replace("nofile = 512", "nofile = 128")
 # The service needs nothing from the machine that has built it. It appends its word, its limit of
-# file descriptors and its password to data/starts, and exits if that limit is too low.
+# file descriptors and its password to var/starts, and exits if that limit is too low.
 PLAN = """\
 [package]
 name = "NAME"
@@ -73,7 +75,7 @@ origin = "t"
 user = "root"
 group = "root"
 run = '''
-cd {{sh pkg.svc_data_path}}
+cd {{sh pkg.svc_var_path}}
 echo {{sh cfg.word}} "$(ulimit -n)" {{sh cfg.password}} >> starts
 [ "$(ulimit -n)" -ge 256 ] || exit 7
 echo $$ > up
@@ -81,15 +83,21 @@ exec sleep 100000
 '''
 
 [service.ready]
-exec = 'test "$(cat {{sh pkg.svc_data_path}}/up)" = "$(cat {{sh pkg.svc_pid_file}})"'
+exec = 'test "$(cat {{sh pkg.svc_var_path}}/up)" = "$(cat {{sh pkg.svc_pid_file}})"'
 interval_s = 0.2
 """
 DEFAULTS = 'word = "default"\npassword = "none"\n'
 
 
+def keep_former_defaults(text: str) -> str:
+    """Return a recorded file of 0.4.0 or 0.5.0 with the lines that keep its services unchanged."""
+    return text.replace("\nroles = ", '\nseparate-data = true\njobs = "each-host"\nroles = ')
+
+
 def read_starts(root: Root, service: str) -> list[str]:
     """Return a line for each start of a service, as described at `PLAN`."""
-    return (root.service(service) / "data/starts").read_text().splitlines()
+    (path,) = root.service(service).glob("*/starts")  # The older recordings have it in data/.
+    return path.read_text().splitlines()
 
 
 class Fleet:

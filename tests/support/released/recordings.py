@@ -90,4 +90,19 @@ RECORDINGS = {
         orders=("tea", "milk", "sugar"),
         before_last_order_s=1798985771.84,
     ),
+    "5c25f994": Recording(
+        certificate_authority="https://ca.test:15128/dir",
+        backup_ids=["237180a3", "49e0a4e9", "7cf242d6", "5cfb2ead", "f1f47017", "94964e4f"],
+        metrics_at="2027-01-06T06:22:00Z",
+        metrics={
+            "processor": 0.001666461,
+            "memory": 8695808,
+            "restarts": 5,
+            "requests": 0.08332305,
+            "errors": 0,
+            "latency": 0.002901,
+        },
+        orders=("tea", "milk", "sugar"),
+        before_last_order_s=1799216662.28,
+    ),
 }
