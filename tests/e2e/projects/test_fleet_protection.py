@@ -64,6 +64,7 @@ def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, an
     ann.commit("web/plan.toml", new=JOB)
     ann.commit("fleet.toml", "[fleet]\n", "[fleet]\nisolate = false\n")  # The depot's port is open.
     ann.commit("fleet.toml", "[service.web]\n", '[service.web]\njobs = "each-host"\n')
+    ann.commit("fleet.toml", "[service.web]\n", "[service.web]\nseparate-data = true\n")
     ann.commit("fleet.toml", 'color = "red"\n', SECRET)
     ann.run("apply", code=Exit.USAGE)  # The secret has no value, but the package is uploaded.
     assert list_packages(lab, first) == "401"
