@@ -87,7 +87,7 @@ class Server:
 
         def is_restarted():
             status = self.host.service_status("redis")
-            return status["pid"] != pid and status["state"] == "ready"
+            return status["pid"] not in (None, pid) and status["state"] == "ready"
 
         until("the server has restarted", is_restarted, within_s=120, interval_s=0.2)
 
