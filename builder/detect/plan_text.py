@@ -66,6 +66,7 @@ from builder.detect.port import (
     find_example_port,
     find_script_port,
 )
+from builder.detect.release import find_leading_migration
 from builder.detect.servers import configure_server_port, enable_socket_activation
 from builder.detect.writes import DATABASE_SUFFIXES, DataPath
 from builder.plan.accepted_version import describe_requirement
@@ -210,6 +211,10 @@ def render_plan(
             advice = render_backup_comment(requirements) if hook == "hooks/release" else ""
             script = render_script(detected.pre_start_command, settings, name)
             files[hook] = f"{GENERATED_HOOK_HEADER}{advice}{script}\n"
+        if "hooks/release" not in files and (migration := find_leading_migration(start)):
+            script = render_script(migration, settings, name)
+            files["hooks/release"] = f"{GENERATED_HOOK_HEADER}{script}\n"
+            findings.append(report_release_hook(migration, name, "hooks/release"))
     files["plan.toml"] = application.compose.selection.add_to_plan(files["plan.toml"])
     relative_root = detected.workspace.path_to_root if detected.workspace else ""
     return GeneratedPlan(

@@ -10,12 +10,33 @@ import re
 from collections.abc import Collection
 from pathlib import PurePosixPath
 
+from msgspec.structs import replace
+
 from builder.detect.application import Application, StartCommand
 from builder.detect.docker_and_procfile import declared
+from builder.detect.servers import split_last_command
 from builder.detect.shell_commands import STANDARD_COMMANDS, split_commands
 
 # Script interpreters that are available on every host.
 INTERPRETERS = frozenset({"sh", "bash", "python3"})
+MIGRATION = re.compile(r"\bmigrate\b|\bdb[ :](?:upgrade|push|prepare)\b|\balembic\b.* upgrade\b")
+# A command with one of these cannot be cut at a semicolon.
+COMPOUND_COMMAND = re.compile(r"(?:^|[;&]\s*)(?:if|until|while|for|case|[({])\s|\(")
+
+
+def find_leading_migration(start: StartCommand) -> StartCommand | None:
+    """Return a start command up to its last migration, as in `flask db upgrade; gunicorn app:app`.
+
+    A release hook with these commands does the slow work while the old release serves. They already
+    run at every start, so they are safe to repeat.
+    """
+    commands = "" if COMPOUND_COMMAND.search(start.command) else start.command
+    while (parts := split_last_command(commands)) is not None and parts[0]:
+        commands = parts[0].rstrip(" ;&")
+        _, last = split_last_command(commands) or ("", "")
+        if MIGRATION.search(last):
+            return replace(start, command=commands)
+    return None
 
 
 def adapt_release_command(application: Application, names: Collection[str]) -> StartCommand | None:

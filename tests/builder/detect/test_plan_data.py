@@ -299,3 +299,19 @@ def test_migrations_of_a_database_server_do_not_stop_an_application_with_files()
     generated = generate_plan_for(files).files
     assert "hooks/init" not in generated
     assert generated["hooks/release"].endswith("\nexec flask --app app:app db upgrade\n")
+
+
+@pytest.mark.parametrize(
+    ("before", "hook"),
+    [
+        ("flask db upgrade; flask translate compile;", "exec flask db upgrade"),
+        ("cd src && alembic upgrade head &&", "cd src && exec alembic upgrade head"),
+        ("flask translate compile &&", None),
+        ("until flask db upgrade; do sleep 1; done;", None),
+    ],
+)
+def test_a_migration_in_the_start_command_also_runs_before_the_old_instance_stops(before, hook):
+    procfile = f"web: {before} gunicorn app:app\n"
+    files = {"requirements.txt": "flask\ngunicorn\n", "app.py": FLASK, "Procfile": procfile}
+    script = generate_plan_for(files).files.get("hooks/release")
+    assert (script and script.splitlines()[-1]) == hook
