@@ -33,6 +33,7 @@ from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.declaration import (
+    DEFAULTS_VERSION,
     Declaration,
     DeclaredData,
     DeclaredHost,
@@ -115,6 +116,7 @@ def build_declaration(
     if hosts != previous.hosts:
         former_hosts = _list_former_hosts(state, listed_ids=keys_by_member.keys())
     return Declaration(
+        defaults_version=DEFAULTS_VERSION,
         services={
             name: DeclaredService(service.spec.render(), service.roles)
             for name, service in sorted(fleet.services.items())
@@ -258,6 +260,10 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         yield replace(step, is_new=True, shown_reason="") if is_first else step
     elif old.depot_authority != new.depot_authority:
         yield Step("change", "fleet", "the depot's certificate differs")
+    if old.services and old.defaults_version < new.defaults_version:
+        yield Step(
+            "change", "defaults", "the fleet gets the current ones, such as backups on its hosts"
+        )
     for name in sorted(new.deployers.keys() - old.deployers.keys()):
         yield Step("add", f"key {name}", f"it signs the builds of {new.deployers[name]}")
     for role in sorted({*old.roles, *new.roles}):

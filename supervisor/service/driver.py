@@ -166,6 +166,8 @@ class ServiceDriver:
             event = self._add_clients(event)
         if event.event in (Event.PREPARED, Event.INIT_OK) and service.overlap.is_old_in_the_way:
             event = self._add_clients(service.overlap.take_back_for_stop())
+        if event.event is Event.EXITED:
+            self._host.data_guard.after_exit(service)
         effects = service.machine.handle(event, self._read_clock())
         service.notify_parts(lambda part: part.after_event(), "post-event processing")
         await self._execute_effects(effects)
@@ -256,6 +258,7 @@ class ServiceDriver:
             case SignalProcess():
                 prepared = service.run.prepared
                 stop_signal = prepared.stop_signal if prepared is not None else TERM
+                self._host.data_guard.before_stop(service)
                 await service.overlap.refuse_connections_before_stop()
                 await service.run.process.signal(stop_signal)
             case KillProcess():

@@ -11,11 +11,31 @@ from stead.fleet.backups.plan import list_services_with_data, name_package
 from stead.fleet.implied.settings import Inputs
 from stead.fleet.missing_lines import MissingLine
 from stead.fleet.placement import place_services
+from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology
 
 
 def find_data_lines(inputs: Inputs) -> Iterator[MissingLine]:
+    yield from _find_split_data(inputs)
+    yield from _find_emptied_data(inputs)
+
+
+def _find_emptied_data(inputs: Inputs) -> Iterator[MissingLine]:
+    """Yield a line for each running service that a restart would take down."""
+    for status in inputs.state.fleet.data:
+        name, service = status.service, inputs.fleet.services.get(status.service)
+        if status.emptied_on and service is not None and not service.data.is_disposable:
+            hosts = status.emptied_on
+            yield MissingLine(
+                table=f"service.{name}",
+                line="disposable-data = true",
+                reason=f"{name} has lost or deleted its files on {summarize_names(hosts)}",
+                alternative=f"restore them, or run stead --on {hosts[0]} svc accept-data {name}",
+            )
+
+
+def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
     """Yield a line for each service that would keep different data on each of its hosts."""
     fleet = replace(inputs.fleet, needs=dict(inputs.needs))
     for name in list_services_with_data(fleet, inputs.state):

@@ -38,7 +38,7 @@ rmdir -p "$state/stead" 2>/dev/null || true
 """
 # An empty file keeps the name of each key, so that the host can return only to the same ring.
 ERASE_RING_KEYS_SCRIPT: Final = """
-cd /hab/cache/keys
+cd /hab/cache/keys || exit 0
 for file in *.sym.key *.sym.key.removed; do
     [ -e "$file" ] || continue
     : >"${file%.removed}.removed"
@@ -125,9 +125,12 @@ def remove_members(connections: Connections, member_ids: Sequence[str]) -> None:
             "the ring key is not replaced, because new instances get it from AWS; next: if you no "
             'longer trust the hosts, follow "Expel a host" in docs/reference/ring.md'
         )
-    else:
+        _replace_depot_token(connections)
+        return
+    try:
         _expel_members(connections, member_ids)
-    _replace_depot_token(connections)
+    finally:
+        _replace_depot_token(connections)  # `stead ring expel` cannot make up for this step.
 
 
 def _replace_depot_token(connections: Connections) -> None:
@@ -143,6 +146,11 @@ def _expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
         commands = [f"stead ring expel --keep-tokens {other}" for other in member_ids[index:]]
         try:
             reply = contact.send(ExpelMember(member=member_id, keeps_tokens=True))
+            if secrets := sorted({f"{item.group}:{item.key}" for item in reply.secrets}):
+                warn(
+                    f"{reply.name} could read {summarize_names(secrets)}; next: if it may be "
+                    "compromised, replace each secret with stead apply --rotate NAME"
+                )
             if reply.waiting_for:
                 cause = f"did not confirm the ring key that locks {reply.name} out"
                 raise UnavailableError(summarize_names(reply.waiting_for), cause)

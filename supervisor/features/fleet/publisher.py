@@ -115,6 +115,9 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
 async def publish(view: FleetView, request: PublishFleet) -> int:
     """Write a revision unless the ring has the file, and return the current revision."""
     host, parent = view.host, view.document
+    if request.declaration.defaults_version < view.declaration.defaults_version:
+        cause = "was last applied by a newer Stead, whose defaults this command would undo"
+        raise ConflictError(SUBJECT, cause, next="upgrade Stead on this machine")
     if request.groups is None:
         groups = first_client.read_groups(view, request.declaration)
         # That client has stored the configurations itself, but these groups still need a step.

@@ -31,6 +31,12 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
+    def before_stop(self, service: Service) -> None:
+        """Note that a service is about to get its stop signal."""
+
+    def after_exit(self, service: Service) -> None:
+        """Note that a service's process has exited."""
+
     def uses_replication_login(self, name: str) -> bool:
         """Return whether a server's standbys or log archive depend on its replication password."""
         return False

@@ -165,7 +165,15 @@ class ReleaseHook(InitHook):
             self._record_done()
         else:
             self.has_failed = not service.machine.stop_reason
+            if self.has_failed and self._was_rolled_back_to(prepared.package.ident):
+                # The data may be a later release's, which only the application itself can use.
+                message = f"starting although the repeated release hook {outcome.reason}"
+                service.host.journal.write("service", service.name, message, level="warning")
+                return None
         return outcome
+
+    def _was_rolled_back_to(self, release: Ident) -> bool:
+        return str(release) in self._service.records.current.released[:-1]
 
     def is_due_beside_old_instance(self, prepared: PreparedRelease) -> bool:
         """Return whether a release's hook has yet to run, and may while the old release serves."""

@@ -7,10 +7,13 @@ import tomllib
 import pytest
 
 from hart.toml import dumps
+from stead.fleet import placement
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from supervisor.features.fleet.data.keeper import DataKeeper
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import apply, create_token, refuse
+from tests.support.supervisor import simulated_holder, simulated_programs
 
 pytestmark = pytest.mark.simulation
 fleet, environ = fleet_files.fleet, fleet_files.environ
@@ -149,6 +152,71 @@ def test_an_emptied_service_without_backups_waits_for_a_decision(fleet, host_cou
     assert check_status(host) == 12
     succeed(host, "svc", "accept-data", "db")
     fleet.until("it serves", lambda: host.serves("db"))
+
+
+def clear_data(host):
+    for path in get_data_dir(host, "db").iterdir():
+        path.unlink()
+
+
+@pytest.fixture
+def no_notes(monkeypatch):
+    """Keep the simulated service from logging its starts and signals in its data directory."""
+    for module in (simulated_holder, simulated_programs):
+        monkeypatch.setattr(module, "record_event", lambda *_: None)
+
+
+@pytest.mark.parametrize("is_deleted_in_stop", [False, True])
+def test_a_temporary_file_or_a_lock_file_prevents_no_restart(fleet, no_notes, is_deleted_in_stop):
+    host = fleet.hosts[0]
+    apply(fleet, render(ON_HOSTS), "--yes")
+    (get_data_dir(host, "db") / "lock").touch()
+    fleet.wait(40 if is_deleted_in_stop else 9.9)
+    if is_deleted_in_stop:
+        fleet.on_stop.append(lambda _: clear_data(host))
+    else:
+        clear_data(host)
+    succeed(host, "svc", "restart", "db")
+    assert host.serves("db")
+
+
+@pytest.mark.parametrize("is_disposable", [False, True])
+def test_apply_does_not_stop_a_running_service_that_could_not_start(fleet, no_notes, is_disposable):
+    host = fleet.hosts[0]
+    apply(fleet, render(ON_HOSTS), "--yes")
+    write(fleet, host, "1")
+    fleet.wait(15)
+    clear_data(host)
+    fleet.wait(15)
+    service = {"ident": fleet.publish("t/db/2", channel="unstable")}
+
+    refuse(fleet, render(ON_HOSTS, service), ConflictError.exit_code, "--yes")
+
+    assert (host.serves("db"), check_status(host)) == (True, 12)
+    if not is_disposable:
+        succeed(host, "svc", "accept-data", "db")
+        fleet.wait(2)
+    apply(fleet, render(ON_HOSTS, service | {"disposable-data": is_disposable}), "--yes")
+    assert host.serves("db", release=service["ident"])
+
+
+def test_an_older_command_starts_no_backups_and_cannot_undo_the_defaults(fleet, monkeypatch):
+    def apply_as_older(text, **options):
+        with monkeypatch.context() as patch:
+            patch.setattr(placement, "DEFAULTS_VERSION", 0)
+            apply(fleet, text, "--yes", **options)
+
+    def has_backup():
+        fleet.wait(120)
+        (status,) = fleet.hosts[0].internals.parts[DataKeeper].list_statuses()
+        return bool(status.saved)
+
+    apply_as_older(render(ON_HOSTS))
+    write(fleet, fleet.hosts[0], "1")
+    assert not has_backup()
+    apply(fleet, render(ON_HOSTS), "--yes")
+    assert has_backup()
+    apply_as_older(render(ON_HOSTS, {"jobs": "each-host"}), code=ConflictError.exit_code)
 
 
 def revert_after_backup(fleet, directory, while_off=lambda: None):

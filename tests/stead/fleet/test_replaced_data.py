@@ -81,3 +81,19 @@ def test_the_automatic_restore_for_a_lost_host_is_migrated(fleet):
     apply(fleet, render({"h1": ["web", "db"]}), "--yes")
 
     assert is_migrated(first)
+
+
+def test_a_release_that_was_rolled_back_to_starts_although_its_hook_fails(fleet):
+    """A migration tool refuses the schema of a later release, which the backup may have."""
+    host, hosts = fleet.hosts[0], {"h1": ["web"], "h2": ["web", "db"]}
+    former = str(host.internals.services["web"].release)
+    later = fleet.publish("t/web/3", RELEASE_HOOK, channel="unstable")
+    for release in (later, former):
+        apply(fleet, render(hosts).replace("t/web", release), "--yes")
+    host.stub_hook("web", "release", fails(1, "unknown revision"))
+
+    assert host.stead(*RESTORE).returncode == ServiceError.exit_code
+
+    host.power_off()
+    host.power_on()
+    fleet.until("it serves", host.serves)

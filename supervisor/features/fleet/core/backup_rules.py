@@ -59,7 +59,9 @@ def choose_place(declaration: Declaration, service: str, *, has_data: bool) -> s
     backups, declared = declaration.backups, declaration.services.get(service)
     if service in backups.services:
         return backups.place
-    if backups.is_declined or declared is None or not has_data:
+    # An older command has not stored whether its file declines backups.
+    is_wanted = declaration.defaults_version > 0 and not backups.is_declined
+    if not is_wanted or declared is None or not has_data:
         return ""
     is_disposable = declaration.data.get(service, DeclaredData()).is_disposable
     return "" if is_disposable or is_bundled(declared.parse().ident) else HOST_PLACE

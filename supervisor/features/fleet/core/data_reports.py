@@ -109,12 +109,14 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
         staged: The token of its verified, staged copy.
         timeline: While its PostgreSQL waits for an upgrade, that server's timeline, or 0 if it was
             a standby.
+        is_emptied: Whether the service runs, but would not start again because its files are gone.
     """
 
     known: Generation | None = None
     holds_known: bool = False
     staged: str = ""
     timeline: int | None = None
+    is_emptied: bool = False
     request: CopyRequest | None = None
     offer: CopyOffer | None = None
     offer_problem: str = ""
@@ -178,7 +180,8 @@ class DataStatus(Struct, frozen=True, kw_only=True):
         backup_host: The ID of the member that makes the backups, if it is reachable.
         separate_hosts: The IDs of the reachable members that each back up their own data.
         place: Where the backups are stored, or "" if there are none.
-        problem: Why the backups cannot be relied on, or "".
+        emptied_on: The names of the hosts on which it runs, although all of its files are gone.
+        problem: Why the data or its backups cannot be relied on, or "".
     """
 
     service: str
@@ -191,4 +194,5 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     place: str = ""
     saved: float = 0.0
     tested: float = 0.0
+    emptied_on: list[str] = []
     problem: str = ""

@@ -29,6 +29,10 @@ def parse_spec(text: str) -> ServiceSpec:
     return ServiceSpec.parse(text, thing="a declared service")
 
 
+# This rises when the same file gets another meaning. Stead 0.5.0 has version 0.
+DEFAULTS_VERSION: Final = 1
+
+
 def is_same_package(spec: str, other_spec: str) -> bool:
     return parse_spec(spec).ident.family == parse_spec(other_spec).ident.family
 
@@ -160,6 +164,7 @@ class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
+    defaults_version: int = 0  # The `DEFAULTS_VERSION` of the command that has read the file.
     services: dict[str, DeclaredService] = {}
     hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
     roles: dict[str, dict[str, object]] = {}  # The [role] tables.

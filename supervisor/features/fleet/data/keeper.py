@@ -14,6 +14,7 @@ from math import inf
 from typing import Any
 
 from steadlib.errors import InputError
+from steadlib.listing import summarize_names
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
@@ -86,6 +87,15 @@ class DataKeeper(HostPart, DataGuard):
     ) -> DataObstacle | None:
         name = self.find_name(service)
         return None if name is None else self.find(name).admit(prepared, config)
+
+    def before_stop(self, service: Service) -> None:
+        if (name := self.find_name(service)) is not None:
+            self.find(name).passing_files.note_stop(service)
+
+    def after_exit(self, service: Service) -> None:
+        name = self.find_name(service)
+        if name is not None and self.find(name).passing_files.has_cleaned_up(service):
+            self._records.save(name, has_had_files=False)
 
     def find_obstacle(self, service: Service) -> DataObstacle | None:
         """Return why a service waits for its data. A job does so between its runs too."""
@@ -194,6 +204,17 @@ class DataKeeper(HostPart, DataGuard):
         backup_host = worst_first[0] if worst_first else min(active, default="")
         last_host = backup_host or max(states, key=lambda key: states[key].state.saved, default="")
         last = states.get(last_host)
+        emptied = (
+            key for key, item in reports.items() if item.is_emptied and view.is_reachable(key)
+        )
+        members = (self._host.ring.members.get(bytes.fromhex(key)) for key in emptied)
+        emptied_on = sorted(member.announcement.name for member in members if member is not None)
+        problem = problems.get(last_host, "")
+        if emptied_on:
+            problem = (
+                f"its files on {summarize_names(emptied_on)} are gone, so it will not start again "
+                f"until you restore them, or run stead --on {emptied_on[0]} svc accept-data {name}"
+            )
         return DataStatus(
             service=name,
             has_data=known is not None and not view.settings.is_disposable,
@@ -205,5 +226,6 @@ class DataKeeper(HostPart, DataGuard):
             place=view.backup_place,
             saved=last.state.saved if last else 0.0,
             tested=last.state.tested if last else 0.0,
-            problem=problems.get(last_host, ""),
+            emptied_on=emptied_on,
+            problem=problem,
         )

@@ -46,13 +46,17 @@ def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     if kind := get_kind(prepared):
         is_cache = kind == "redis" and not (service.run.cfg or {}).get("save")
         return service.machine.state is ServiceState.READY and not is_cache
+    return find_data_file(service) is not None
+
+
+def find_data_file(service: Service) -> Path | None:
     directory = get_data_dir(service)
     for parent, children, names in os.walk(directory):
         children[:] = set(children).difference(NON_DATA_ENTRIES)
-        paths = (str(Path(parent, name).relative_to(directory)) for name in names)
-        if any(not NOT_DATA.match(path) for path in paths):
-            return True
-    return False
+        for path in (Path(parent, name) for name in names):
+            if not NOT_DATA.match(str(path.relative_to(directory))):
+                return path
+    return None
 
 
 def observe(

@@ -37,6 +37,7 @@ from supervisor.features.fleet.core.data_states import (
     Situation,
     Verdict,
     decide,
+    is_emptied,
 )
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.data import checkpoints, observer
@@ -45,6 +46,7 @@ from supervisor.features.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.features.fleet.data.handover import Handover
 from supervisor.features.fleet.data.migrations import Migrator
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
+from supervisor.features.fleet.data.passing_files import PassingFiles
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
@@ -58,7 +60,7 @@ HANDOVER_RETRY_S: Final = (15.0, 3600.0)  # Each attempt may stop the service.
 POLL_S: Final = 0.1  # The interval between steps while a service is stopping.
 WAIT_POLL_S: Final = 1.0
 STOP_AGAIN_S: Final = 5.0
-FIRST_DATA_POLL_S: Final = 10.0  # No event tells of a service's first file.
+FILES_POLL_S: Final = 10.0  # No event tells of a service's first file, or the loss of its last one.
 # A location that does not respond must not keep a service down. Each backup compares again.
 COMPARE_TIMEOUT_S: Final = 30.0
 
@@ -80,6 +82,8 @@ class ServiceData:
         self._starting: tuple[PreparedRelease | None, Mapping[str, Any]] = (None, {})
         self._empty_place: str | None = None  # The location in which no backup was found.
         self._timeline: int | None = None
+        self.passing_files = PassingFiles()
+        self._is_running_emptied = False
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
         self._stop_requested_at = -inf
         # A reverted host starts its supervisor anew, so one comparison with the backups suffices.
@@ -106,6 +110,7 @@ class ServiceData:
             holds_known=local.holds_known,
             staged=local.staged,
             timeline=self._timeline,
+            is_emptied=self._is_running_emptied,
             request=self._request,
             offer=self._handover.offer if self._handover else None,
             offer_problem=self._handing_over.problem,
@@ -136,6 +141,7 @@ class ServiceData:
             view.records.save(self._name, known=view.known)
         self._step_handover(view)
         seen, due_at = self._observe(view), inf
+        self._is_running_emptied = seen is not None and seen.is_running and is_emptied(seen)
         self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
         if service is None and view.records.get(self._name).must_switch:
             # The service has been unloaded, but only this host can pass its data on.
@@ -238,7 +244,7 @@ class ServiceData:
         if obstacle is None:
             if seen.is_running or service.spec.is_job:
                 self._note_data(view, service, seen)
-                return inf if seen.has_had_files else clock.now() + FIRST_DATA_POLL_S
+                return clock.now() + FILES_POLL_S
             return inf
         if self._is_stopped():
             return clock.now() + WAIT_POLL_S
@@ -259,7 +265,9 @@ class ServiceData:
         if not is_recorded or (seen.is_separate and seen.held != seen.known):
             self._adopt(view, seen)
         is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
-        has_had_files = seen.has_had_files or (has_data and not seen.is_empty)
+        is_lasting = bool(seen.kind) or seen.has_had_files
+        is_lasting = is_lasting or self.passing_files.has_lasting_file(service)
+        has_had_files = seen.has_had_files or (has_data and is_lasting and not seen.is_empty)
         view.records.save(
             self._name, known=seen.known, is_accepted=is_accepted, has_had_files=has_had_files
         )
@@ -425,6 +433,10 @@ class ServiceData:
         """Let the service start with what its data directory has, and describe that."""
         view = self._read_view()
         seen, report = self._observe(view), self.backups.report
+        if seen is not None and seen.is_running and is_emptied(seen):
+            view.records.save(self._name, has_had_files=False)
+            self._wake()
+            return f"accepted as empty on {self._host.sys.hostname}"
         stored_number = report.state.newer_generation if report else 0
         is_outdated = seen is not None and stored_number > (seen.held or FIRST_GENERATION).number
         is_outdated = is_outdated or checkpoints.is_behind(view)

@@ -113,7 +113,7 @@ func (c *Connections) dialWith(level, option, value int) dialFunc {
 
 // isStream reports whether a request opens a WebSocket or an event stream.
 func isStream(r *http.Request) bool {
-	return r.Header.Get("Upgrade") != "" || r.Header.Get("Accept") == "text/event-stream"
+	return r.Header.Get("Upgrade") != "" || strings.Contains(r.Header.Get("Accept"), "text/event-stream")
 }
 
 // RoundTrip sends a request and rotates the pool. In-flight requests keep their connections.
