@@ -25,6 +25,7 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
+from stead.fleet.implied.deleted_accounts import refuse_lasting_logins
 from stead.fleet.implied.durability import find_durability_lines, imply_durability
 from stead.fleet.implied.etcd import find_etcd_lines, imply_etcd_passwords
 from stead.fleet.implied.jobs import find_job_lines, keep_repeated_jobs
@@ -108,6 +109,8 @@ def complete_file(
         needs=dict(needs),
         choices=_record_choices(inputs, clients, secret_names, ports),
     )
+    if not is_rollback:
+        refuse_lasting_logins(inputs, completed)
     notes = (
         *implied.notes,
         *warn_about_missing_binds(inputs),

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.missing_lines import MissingLine
 from stead.fleet.ring import RingState
+from supervisor.features.fleet.core.comparison import Standing
 from supervisor.model.spec.spec import JobMode, Topology
 
 
@@ -28,12 +29,17 @@ def find_job_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
 
 
 def keep_repeated_jobs(fleet: FleetFile, state: RingState) -> FleetFile:
-    """Return the file with `jobs` unchanged for each service that may have such a job."""
+    """Return the file with `jobs` unchanged for each service that may have such a job.
+
+    No service changes while a failed change is held, because any edit would try that again.
+    """
+    groups = state.facts.groups.values()
+    has_failed_change = any(facts.standing is Standing.UNDONE for facts in groups)
     return fleet.with_specs(
         {
             name: dataclasses.replace(fleet.services[name].spec, jobs=JobMode.EACH_HOST)
             for name, group in _list_changing_services(fleet, state)
-            if state.get_group(group).has_job_on_several_hosts is not False
+            if has_failed_change or state.get_group(group).has_job_on_several_hosts is not False
         }
     )
 

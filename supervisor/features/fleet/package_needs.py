@@ -32,6 +32,9 @@ from supervisor.features.fleet.core.needs import NeededLogin, PackageNeeds
 from supervisor.features.fleet.release_settings import ReleaseSettings
 from supervisor.model.template_rendering.disclosure import parse_port
 
+# The schemas of the SQL servers have this mark if their hooks disable a deleted account.
+DISABLES_ACCOUNTS = "disables-deleted-accounts"
+
 
 def read_needs(release: ReleaseSettings) -> PackageNeeds:
     """Return a release's needs, or raise FormatError if it declares an invalid login."""
@@ -61,6 +64,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,
         separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),
+        disables_accounts=DISABLES_ACCOUNTS in (metadata.schema or ""),
         can_be_durable=metadata.ident.name == REDIS and DURABLE_KEY in defaults,
     )
 

@@ -2,6 +2,7 @@
 
 import json
 import tomllib
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -11,6 +12,9 @@ from stead.fleet.implied.complete import complete_file
 from stead.fleet.inherited_addresses import is_address
 from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.ring import RingState
+from steadlib.errors import ConflictError
+from supervisor.features.fleet.core.comparison import Standing
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.planning_messages import GroupFacts
 from tests.support.errors import raises_error
 from tests.support.fleet_planning import GROUP, build_file, build_ring_state
@@ -59,6 +63,30 @@ def test_jobs_change_to_once_only_if_none_is_known_to_repeat(has_job_on_several_
     groups = {GROUP: GroupFacts(has_job_on_several_hosts=has_job_on_several_hosts)}
     state = build_ring_state(declare(build_file({"jobs": "each-host"})), groups)
     assert complete(build_file(), state).services["web"].spec.jobs == jobs
+
+
+def test_the_default_for_jobs_does_not_retry_a_failed_change():
+    groups = {GROUP: GroupFacts(has_job_on_several_hosts=False, standing=Standing.UNDONE)}
+    state = build_ring_state(declare(build_file({"jobs": "each-host"})), groups)
+    assert complete(build_file(), state).services["web"].spec.jobs == "each-host"
+
+
+@pytest.mark.parametrize("disables_accounts", [False, True])
+def test_an_account_is_deleted_only_if_the_running_server_would_disable_it(disables_accounts):
+    def parse(*accounts):
+        secrets = {name: {"keys": [f"pg.default:accounts.{name}.password"]} for name in accounts}
+        service = {"pg": {"plan": "postgresql@17", "roles": ["db"]}}
+        document = {"fleet": {"name": "shop"}, "hosts": {"h1": ["db"]}, "service": service}
+        return parse_fleet_file(document | {"secret": secrets}, "-")
+
+    needs = {"pg": PackageNeeds(release="", disables_accounts=disables_accounts)}
+    stored = 'accounts.shop.password.secret = "ring:a"\naccounts.blog.password.secret = "ring:b"'
+    declaration = replace(declare(parse("shop", "blog")), needs=needs)
+    state = build_ring_state(declaration, {"pg.default": GroupFacts(config=stored)})
+
+    complete(parse("shop", "blog"), state)
+    with nullcontext() if disables_accounts else pytest.raises(ConflictError):
+        complete(parse("shop"), state)
 
 
 @pytest.mark.parametrize("hosts", [["me@h1"], ["me@h1", "h2"]])

@@ -43,6 +43,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         port: The default of its setting `port`, if that is exported.
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
+        disables_accounts: Whether it is a server on which a deleted account loses its login.
         can_be_durable: Whether it is a Redis server with the setting `durable`.
     """
 
@@ -57,6 +58,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_exports: bool = False
     has_login_table: bool = False
     separates_accounts: bool = False
+    disables_accounts: bool = False
     can_be_durable: bool = False
 
     def without_literals(self) -> PackageNeeds:
