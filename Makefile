@@ -57,9 +57,9 @@ help:
 	@echo "make mutants         Check that the tests notice faults in the decision logic: SEED=1 COUNT=200"
 
 define create_environment
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	  echo "error: stead needs Python 3.11 or newer, but $(PYTHON) is $$($(PYTHON) --version 2>&1)" >&2; \
-	  echo "  next: make PYTHON=/path/to/python3.12 $(MAKECMDGOALS)" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || { \
+	  echo "error: stead needs Python 3.15 or newer, but $(PYTHON) is $$($(PYTHON) --version 2>&1)" >&2; \
+	  echo "  next: make PYTHON=/path/to/python3.15 $(MAKECMDGOALS)" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 	  echo "error: $(PYTHON) has no venv module" >&2; \
 	  echo "  next: on Debian and Ubuntu, apt-get install python3-venv" >&2; exit 1; }
@@ -168,7 +168,7 @@ fix: $(READY)
 	@$(BIN)/ruff format .
 	@$(BIN)/ruff check --fix .
 
-COMPILE = uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header --quiet
+COMPILE = uv pip compile --universal --python-version 3.15 --generate-hashes --no-emit-index-url --no-header --quiet
 # The example's container runs only the supervisor.
 FOR_CONTAINERS = --no-emit-package py-rattler
 DECLARED = pyproject.toml requirements/platforms.in
