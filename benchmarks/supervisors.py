@@ -73,7 +73,7 @@ class ProcessSupervisor(Protocol):
 def read_pid_file(path: Path) -> int | None:
     try:
         return int(path.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

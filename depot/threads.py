@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def run_to_completion(call: Callable[[], T], executor: Executor | None = None) -> T:
+async def run_to_completion[T](call: Callable[[], T], executor: Executor | None = None) -> T:
     """Run `call` in a thread, deferring any cancellation until the call has finished.
 
     Otherwise, a cancelled caller could close files that the thread is still using.

@@ -33,7 +33,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 
 from hart.archive.archive_index import ArchiveIndex, decode
 from hart.archive.block_reader import check_blocks, stored_index
@@ -54,7 +54,7 @@ SIGNED_SIZE: Final = {FORMAT: 128, BLOCK_FORMAT: 128 + len(PURPOSE)}
 _DIGEST = re.compile(rb"[0-9A-Fa-f]{64}")
 
 # Returns the trusted public key with a given name, or raises an error.
-Trust: TypeAlias = Callable[[KeyName], PublicSigningKey]
+type Trust = Callable[[KeyName], PublicSigningKey]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -133,7 +133,7 @@ def read_header(stream: BinaryIO, *, thing: str = "artifact") -> Header:
 def _parse_key_name(line: bytes, thing: str) -> KeyName:
     try:
         return KeyName.parse(line.decode("ascii"))
-    except (FormatError, UnicodeDecodeError):
+    except FormatError, UnicodeDecodeError:
         raise FormatError(
             thing,
             f"line 2: {_quote_line(line)} is not a valid key name (expected <name>-<14 digits>)",

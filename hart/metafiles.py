@@ -361,7 +361,7 @@ def read_bounded(path: Path | str, limit: int = METAFILE_MAX) -> bytes | None:
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         if error.errno == errno.ELOOP:

@@ -34,8 +34,7 @@ TOML_KEYS_MAX: Final = 10_000
 # Length of a bare key, number or date. Python is slow to reject integers of over 4,300 digits.
 TOML_WORD_MAX: Final = 512
 # These patterns match the start of a comment or string, and the terminators and escapes of each
-# kind. Do not use possessive quantifiers in this file. Python 3.11 before 3.11.5 matches them
-# incorrectly, which could let malicious input pass the scan.
+# kind.
 _OPENER = re.compile(r"""#|\"\"\"|'''|["']""")
 _MULTILINE_BASIC_END = re.compile(r"""(?s)\\.|\"{3,5}""")
 _BASIC_END = re.compile(r"""\\[^\n]|["\n]""")

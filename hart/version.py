@@ -27,7 +27,7 @@ deterministic.
 from __future__ import annotations
 
 import re
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from hart.ident import Ident
 
@@ -37,9 +37,9 @@ _VERSION_PATTERN = re.compile(
 )
 
 # The fields are: has numbers, the numbers as (length, digits), has no extension, and the extension.
-VersionKey: TypeAlias = tuple[bool, tuple[tuple[int, str], ...], bool, str]
+type VersionKey = tuple[bool, tuple[tuple[int, str], ...], bool, str]
 # The fields are: origin, name, has a version, the version's key, release, and the version string.
-IdentKey: TypeAlias = tuple[str, str, bool, VersionKey, str, str]
+type IdentKey = tuple[str, str, bool, VersionKey, str, str]
 _LOWEST: VersionKey = (False, (), False, "")
 
 

@@ -13,18 +13,17 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from steadlib.errors import UnavailableError
 
-T = TypeVar("T")
 DEFAULT_NICENESS: Final = 10
 # Fully imported modules. `sys.modules` also contains modules that another thread is still
 # importing.
 _imported_modules = set[str]()
 
 
-async def run_in_thread(work: Callable[[], T], *, name: str, nice: int = DEFAULT_NICENESS) -> T:
+async def run_in_thread[T](work: Callable[[], T], *, name: str, nice: int = DEFAULT_NICENESS) -> T:
     """Run `work` in a daemon thread, and return its result or raise its exception.
 
     The thread runs with the given niceness, which its child processes inherit. Raise

@@ -43,6 +43,6 @@ def _parse_date(text: str) -> datetime | None:
 
     try:
         date = parsedate_to_datetime(text)
-    except (ValueError, TypeError, OverflowError, IndexError):
+    except ValueError, TypeError, OverflowError, IndexError:
         return None
     return date if date.tzinfo is not None else None

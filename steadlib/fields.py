@@ -12,12 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import fields
 from enum import StrEnum
-from typing import Any, Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard
 
 from steadlib.errors import FormatError, LimitError
-
-D = TypeVar("D")
-Choice = TypeVar("Choice", bound=StrEnum)
 
 REQUIRED: Final[Any] = object()
 NUMBER_MAX: Final = 1 << 62
@@ -49,7 +46,7 @@ class Fields:
     def build_type_error(self, key: str, expected: str) -> FormatError:
         return FormatError(self.subject, f"{key} is not {expected}")
 
-    def text(self, key: str, default: D = REQUIRED, *, most: int | None = None) -> str | D:
+    def text[D](self, key: str, default: D = REQUIRED, *, most: int | None = None) -> str | D:
         """Return a string field.
 
         If `most` is given, the string must be one line of at most that many printable characters.
@@ -63,7 +60,7 @@ class Fields:
             raise LimitError(self.subject, f"{key} is longer than {most} characters")
         return value
 
-    def texts(self, key: str, default: D = REQUIRED) -> list[str] | D:
+    def texts[D](self, key: str, default: D = REQUIRED) -> list[str] | D:
         value = self._value(key, default)
         if value is default:
             return default
@@ -71,7 +68,7 @@ class Fields:
             raise self.build_type_error(key, "a list of strings")
         return list(value)
 
-    def seconds(
+    def seconds[D](
         self, key: str, default: D = REQUIRED, *, maximum: float = SECONDS_MAX
     ) -> float | D:
         value = self._value(key, default)
@@ -83,7 +80,7 @@ class Fields:
             raise self.build_type_error(key, f"a number of seconds from 0 to {maximum:.10g}")
         return float(value)
 
-    def integer(
+    def integer[D](
         self, key: str, default: D = REQUIRED, *, minimum: int = 0, maximum: int = NUMBER_MAX
     ) -> int | D:
         value = self._value(key, default)
@@ -97,7 +94,7 @@ class Fields:
             raise self.build_type_error(key, f"an integer from {minimum}{upper_bound}")
         return value
 
-    def flag(self, key: str, default: D = REQUIRED) -> bool | D:
+    def flag[D](self, key: str, default: D = REQUIRED) -> bool | D:
         value = self._value(key, default)
         if value is default:
             return default
@@ -105,7 +102,9 @@ class Fields:
             raise self.build_type_error(key, "true or false")
         return value
 
-    def choice(self, key: str, kind: type[Choice], default: D = REQUIRED) -> Choice | D:
+    def choice[D, Choice: StrEnum](
+        self, key: str, kind: type[Choice], default: D = REQUIRED
+    ) -> Choice | D:
         value = self._value(key, default)
         if value is default:
             return default

@@ -309,7 +309,7 @@ def translate_os_errors(path: Path) -> Iterator[None]:
     """
     try:
         yield
-    except (ConnectionError, TimeoutError, BlockingIOError):
+    except ConnectionError, TimeoutError, BlockingIOError:
         raise  # These errors come from a socket or a pipe.
     except FileExistsError as error:
         raise ConflictError(_get_failed_path(error, path), "already exists") from error
@@ -427,7 +427,7 @@ def descend(top: Path, parts: Collection[str]) -> Iterator[tuple[str, ...]]:
     first, *rest = parts
     try:
         names = [entry.name for entry in top.iterdir()] if first == "*" else [first]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     for name in names:
         if stat.S_ISDIR(get_mode(top / name)):

@@ -4,13 +4,11 @@ The transports, such as wire.py, enforce size limits. Unknown fields are ignored
 version can add fields.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from steadlib.errors import FormatError
-
-T = TypeVar("T")
 
 
 def to_plain(message: object) -> Any:
@@ -18,7 +16,7 @@ def to_plain(message: object) -> Any:
     return msgspec.to_builtins(message, builtin_types=(bytes,))
 
 
-def from_plain(value: object, message_type: type[T], *, thing: str) -> T:
+def from_plain[T](value: object, message_type: type[T], *, thing: str) -> T:
     """Validate a value from another process. `thing` names it in the FormatError."""
     try:
         return msgspec.convert(value, message_type, builtin_types=(bytes,))

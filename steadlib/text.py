@@ -115,7 +115,7 @@ def _decode_secret(data: bytes, subject: str) -> str:
         raise FormatError(subject, "is not UTF-8 text", next=error.next) from None
 
 
-def normalize_newlines(text: AnyStr) -> AnyStr:
+def normalize_newlines[AnyStr: (bytes, str)](text: AnyStr) -> AnyStr:
     """Convert Windows line endings to LF. If the text has no LF at all, also convert lone CRs."""
     if isinstance(text, bytes):
         text = text.replace(b"\r\n", b"\n")

@@ -33,7 +33,7 @@ ip -6 addr add 2001:db8::7/64 dev nowhere nodad
 
 
 @pytest.fixture
-def two_hosts() -> Iterator[tuple[Isolation, "subprocess.Popen[str]"]]:
+def two_hosts() -> Iterator[tuple[Isolation, subprocess.Popen[str]]]:
     """Yield a new isolated namespace, and a process in a second one that acts as a remote host."""
     namespace = create_isolation()
     if namespace is None:
@@ -52,7 +52,7 @@ def two_hosts() -> Iterator[tuple[Isolation, "subprocess.Popen[str]"]]:
 
 
 def test_a_packet_to_another_host_is_detected(
-    two_hosts: tuple[Isolation, "subprocess.Popen[str]"],
+    two_hosts: tuple[Isolation, subprocess.Popen[str]],
 ) -> None:
     """Packets are detected whether this process or a child process sends them."""
     namespace, neighbour = two_hosts

@@ -128,7 +128,7 @@ class LoadGenerator:
             try:
                 writer.write(request)
                 status, is_keep_alive = await read_response(reader)
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 writer.close()
                 if is_new:
                     raise

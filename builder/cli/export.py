@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -41,11 +41,10 @@ from steadlib.cli.console import say, show_json, show_lines, warn
 from steadlib.cli.options import cache_options, json_option
 from steadlib.errors import NotFoundError, UsageError
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 STEAD_IDENT = "stead/stead"
 
 
-def package_options(command: Command) -> Command:
+def package_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that control where the exported packages come from."""
     for option in (
         json_option,
@@ -83,7 +82,9 @@ def package_options(command: Command) -> Command:
     return command
 
 
-def tag_option(name: str, tag_description: str) -> Callable[[Command], Command]:
+def tag_option[Command: Callable[..., Any]](
+    name: str, tag_description: str
+) -> Callable[[Command], Command]:
     return click.option(
         f"--{name}/--no-{name}",
         default=True,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -24,10 +24,8 @@ from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option, root_option
 from steadlib.linux.cpus import count_cpus
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def studio_options(command: F) -> F:
+def studio_options[F: Callable[..., Any]](command: F) -> F:
     """Add the options that all studio commands share."""
     for option in (
         click.option(

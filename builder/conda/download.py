@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 import tempfile
 import zipfile
 from collections.abc import Mapping
+from compression import zstd
 from pathlib import Path
 from typing import IO, Final, cast
 
@@ -15,11 +15,6 @@ from hart.archive.entry_reader import read_tar_stream
 from hart.archive.tree_writer import write_entries
 from steadlib.errors import DeniedError, NotFoundError, TrustError, UnavailableError, UsageError
 from steadlib.files import make_dirs, translate_os_errors
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 CHANNEL: Final = "conda-forge"
 MIRROR_VARIABLE: Final = "CONDA_CHANNEL_ALIAS"

@@ -6,15 +6,14 @@ import asyncio
 import atexit
 import time
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
 # The Rust thread that delivers a result crashes the process if Python exits before that thread has
 # left the interpreter. rattler offers no way to join it.
 SETTLE_S: Final = 0.2
 
 
-def run_rattler(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_rattler[T](coroutine: Coroutine[Any, Any, T]) -> T:
     try:
         return asyncio.run(coroutine)
     finally:

@@ -14,7 +14,6 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeAlias
 
 from builder.conda.core.environment import Environment
 from builder.conda.core.habitat_defaults import Defaults, find_defaults, select_file_changes
@@ -41,7 +40,7 @@ from hart.installed.host_environment import add_ca_variables
 from hart.installed.tree import InstalledTree
 from steadlib.errors import UnavailableError
 
-Substitutions: TypeAlias = Mapping[Ident, tuple[CondaDependency, ...]]
+type Substitutions = Mapping[Ident, tuple[CondaDependency, ...]]
 
 
 def choose_substitutions(

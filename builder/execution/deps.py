@@ -202,7 +202,7 @@ def read_signer(package: InstalledPackage) -> KeyName | None:
         try:
             with file_list.open("rb") as stream:
                 return read_header(stream).key
-        except (FileNotFoundError, FormatError):  # Old Habitat packages have no signed list.
+        except FileNotFoundError, FormatError:  # Old Habitat packages have no signed list.
             return None
 
 

@@ -58,7 +58,7 @@ def open_image(path: Path, platform: str, work_dir: Path, subject: str) -> Itera
             def open_member(name: str) -> IO[bytes] | None:
                 try:
                     return archive.extractfile(members[name])
-                except (KeyError, RecursionError):  # The member or the target of a link is missing.
+                except KeyError, RecursionError:  # The member or the target of a link is missing.
                     return None
 
             yield StoredImage(open_member, platform, subject)

@@ -89,7 +89,7 @@ def obtain_image(job: ImageJob, cache: LayerCache, work_dir: Path) -> Iterator[P
         )
     try:
         yield path
-    except (TrustError, FormatError):
+    except TrustError, FormatError:
         shutil.rmtree(path, ignore_errors=True)  # The next build must not find a damaged download.
         raise
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from builder.plan.build_settings import BuildSettings
 from builder.plan.build_table import read_build
@@ -35,8 +35,6 @@ from hart.toml import loads
 from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, PlanError
 from steadlib.limits import PLAN_MAX
-
-T = TypeVar("T")
 
 # Matches a relative directory without ".." components. It must be usable as one word in compiler
 # flags and in colon-separated lists.
@@ -408,7 +406,7 @@ def take_variable(reader: TableReader, name: str) -> str | None:
     return value
 
 
-def checked_name(reader: TableReader, name: str, value: T | None) -> T | None:
+def checked_name[T](reader: TableReader, name: str, value: T | None) -> T | None:
     """Return the value, or record a problem if its name is invalid in a metadata file."""
     if not NAME.fullmatch(name):
         reader.problem(name, f"{name!r} is not a valid name (letters, digits, _ and -)")

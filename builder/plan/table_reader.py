@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from builder.plan.conda_dependency import CondaDependency, parse_dependencies
 from builder.plan.model import Problem
@@ -17,8 +17,6 @@ from hart.config.toml_lines import KeyPath
 from hart.ident import Ident
 from steadlib.errors import FormatError
 from steadlib.spelling import find_nearest
-
-T = TypeVar("T")
 
 # The names of TOML types in error messages.
 NAMES = {
@@ -52,7 +50,7 @@ class TableReader:
         """Record a problem with a key, or with the whole table if `key` is None."""
         self.problems.append(Problem(self.path if key is None else (*self.path, key), message))
 
-    def take(self, key: str, kind: type[T], default: T) -> T:
+    def take[T](self, key: str, kind: type[T], default: T) -> T:
         """Remove a key and return its value, or the default if the key is missing.
 
         If the value has the wrong type, record a problem and return the default.
@@ -193,11 +191,11 @@ class TableReader:
             ),
         )
 
-    def take_map(self, key: str, read: Callable[[TableReader, str], T | None]) -> dict[str, T]:
+    def take_map[T](self, key: str, read: Callable[[TableReader, str], T | None]) -> dict[str, T]:
         """Read a subtable with user-defined keys, calling `read` for each key."""
         return self.take_table(key).names(read)
 
-    def names(self, read: Callable[[TableReader, str], T | None]) -> dict[str, T]:
+    def names[T](self, read: Callable[[TableReader, str], T | None]) -> dict[str, T]:
         """Call `read` for every remaining key and return the results that aren't None."""
         values = {}
         for name in list(self.left):

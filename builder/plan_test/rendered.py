@@ -94,5 +94,5 @@ def parse_json_or_text(text: str) -> Any:
     """Parse the text as JSON, or return it unchanged if it is not valid JSON."""
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text

@@ -132,7 +132,7 @@ def run_stead(root: Root, environ: Mapping[str, str], *arguments: str) -> Comman
     try:
         failure = convert(json.loads(result.error_output.splitlines()[-1]), CommandError)
         error = with_next(ServiceError(failure.thing, failure.cause, next=failure.next))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         error = result.error_output.decode("utf-8", "replace").strip()
     return CommandResult(-1 if result.code is None else result.code, result.output, error)
 

@@ -58,7 +58,7 @@ class SourceCache(Struct, frozen=True):
         """Return the checksum of a Git commit's archive, or None if it has not been fetched."""
         try:
             return self._get_commit_record(pin).read_text("ascii")
-        except (OSError, UnicodeDecodeError):
+        except OSError, UnicodeDecodeError:
             return None
 
     def record_commit_checksum(self, pin: Pin, sha256: str) -> None:
@@ -96,7 +96,7 @@ class SourceCache(Struct, frozen=True):
         """Return the original name of a cached file, or an empty string if it is unknown."""
         try:
             return self.path_for(sha256).with_suffix(".name").read_text("ascii")
-        except (OSError, UnicodeDecodeError):
+        except OSError, UnicodeDecodeError:
             return ""
 
     def add(self, file: Path, name: str) -> tuple[Path, str]:

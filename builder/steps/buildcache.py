@@ -41,7 +41,7 @@ def explain_miss(root: Root, inputs: BuildInputs) -> str:
         changes = list_changes(dict(last["entries"]), inputs.description.entries)
         changes += list_changed_files(dict(last.get("host_files", {})))
         unknown = str(last["unknown"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ""
     if changes:
         return f"these inputs changed: {abbreviate_names(changes)}"
@@ -93,7 +93,7 @@ def find(root: Root, cache_key: str) -> tuple[Ident, Path, bool] | None:
             PackageFormat(format_name): digest
             for format_name, digest in dict(entry.get("others", {})).items()
         }
-    except (SteadError, KeyError, ValueError, TypeError):
+    except SteadError, KeyError, ValueError, TypeError:
         return None
     artifact = root.artifacts / file_name
     expected_checksums = {

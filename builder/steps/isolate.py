@@ -17,7 +17,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
-from typing import TypeVar
 
 from builder.build_state import Session
 from builder.execution.sandbox.build_sandbox import create_sandbox
@@ -35,10 +34,10 @@ from builder.steps.step_cache import StepCache, lock_step_cache
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
 
-T = TypeVar("T")
 
-
-def run_isolated(session: Session, run: Callable[[Session], T], *, interactive: bool = False) -> T:
+def run_isolated[T](
+    session: Session, run: Callable[[Session], T], *, interactive: bool = False
+) -> T:
     """Call `run` with an isolated session, and call it again if the build has to restart.
 
     If `interactive` is true, call it only once, with network access unless the plan forbids it.
@@ -60,7 +59,9 @@ def run_isolated(session: Session, run: Callable[[Session], T], *, interactive: 
         )
 
 
-def run_with_step_cache(session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
+def run_with_step_cache[T](
+    session: Session, run: Callable[[Session], T], *, interactive: bool
+) -> T:
     """Call `run` after removing the cached output that does not match the build's inputs."""
     if session.cache_dir is None:
         return run(session)
@@ -72,7 +73,7 @@ def run_with_step_cache(session: Session, run: Callable[[Session], T], *, intera
     return run(session)
 
 
-def run_in_sandbox(session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
+def run_in_sandbox[T](session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
     """Call `run` in the sandbox, or without one if it is unavailable or too restrictive."""
     if not session.options.sandbox:
         return run(create_unsandboxed_session(session, "--no-sandbox"))
@@ -102,7 +103,7 @@ def run_in_sandbox(session: Session, run: Callable[[Session], T], *, interactive
     return run_with_network(session, bubblewrap.program, run, interactive=False)
 
 
-def run_with_host_fallback(
+def run_with_host_fallback[T](
     session: Session, bubblewrap_path: str, run: Callable[[Session], T]
 ) -> T:
     """Call `run` for a plan that has no `network` setting.
@@ -153,7 +154,7 @@ def explain_host_dependency(session: Session, bubblewrap_path: str) -> str:
     return f"the steps test for {path}, which is not visible in the sandbox"
 
 
-def run_with_network(
+def run_with_network[T](
     session: Session, bubblewrap_path: str, run: Callable[[Session], T], *, interactive: bool
 ) -> T:
     """Call `run` in the sandbox, enabling the network only when it is needed.
@@ -262,7 +263,7 @@ class AccessMarker:
     def exists(self) -> bool:
         try:
             return Path(self.path).read_text() == self.plan_hash
-        except (OSError, UnicodeDecodeError):
+        except OSError, UnicodeDecodeError:
             return False
 
     def set(self) -> None:

@@ -25,7 +25,6 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path, PurePath
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -104,7 +103,7 @@ QUIET_CALLBACKS = (
 # Captures the file in bash's message about a failed `source` command or redirection.
 MISSING_FILE = re.compile(r": line \d+: (.+): No such file or directory")
 HOST_FILE_ADVICE = "move the file into the plan directory, or build with --no-sandbox"
-Resolve: TypeAlias = Callable[[Plan, Iterable[HostPackage]], ResolvedDependencies]
+type Resolve = Callable[[Plan, Iterable[HostPackage]], ResolvedDependencies]
 FLAG_NAMES = ("CFLAGS", "CPPFLAGS", "CXXFLAGS", "LDFLAGS", "LD_RUN_PATH", "PKG_CONFIG_PATH")
 
 
@@ -784,7 +783,7 @@ def run_bash(
             )
         redacting_writer.close()
         shell_build.finish(ok=exit_status == ExitStatus(0))
-    except (NetworkNeededError, RemountNeededError):
+    except NetworkNeededError, RemountNeededError:
         shell_build.abandon()
         raise
     except ExceededError as error:

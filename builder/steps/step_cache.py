@@ -194,7 +194,7 @@ def _read_third_party_crates(src: Path) -> frozenset[str]:
         crates = tomllib.loads(lock_file.read_text("utf-8"))["package"]
         local_names = {crate["name"] for crate in crates if "source" not in crate}
         return frozenset(crate["name"] for crate in crates) - local_names
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return frozenset()
 
 

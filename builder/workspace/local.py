@@ -63,7 +63,7 @@ class LocalWorkers:
             worker = busy[connection]  # type: ignore[index]  # always a Connection
             try:
                 message = worker.connection.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 message = self._handle_exit(worker)
             if isinstance(message, Result):
                 worker.plan = None

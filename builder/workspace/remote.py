@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from stat import S_IMODE
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -48,7 +48,7 @@ POLL_INTERVAL_S = 1.0
 THREAD_STATE = threading.local()
 
 # Maps a path to its mode, its mtime in nanoseconds and its content or symlink target.
-Files: TypeAlias = Mapping[str, tuple[int, int, bytes | str]]
+type Files = Mapping[str, tuple[int, int, bytes | str]]
 
 
 class Job(Struct, frozen=True, kw_only=True):

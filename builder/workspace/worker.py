@@ -39,7 +39,7 @@ def main() -> None:
     try:
         while True:
             connection.send(run(tasks.get(), connection.send))
-    except (KeyboardInterrupt, OSError):  # The parent command has exited.
+    except KeyboardInterrupt, OSError:  # The parent command has exited.
         sys.exit(130)  # The conventional exit code after an interrupt (128 + SIGINT).
 
 
@@ -48,7 +48,7 @@ def receive(connection: Connection[Message, Task], tasks: SimpleQueue[Task]) -> 
     try:
         while True:
             tasks.put(connection.recv())
-    except (EOFError, OSError):
+    except EOFError, OSError:
         os.kill(os.getpid(), signal.SIGTERM)
 
 

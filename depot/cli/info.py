@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 from dataclasses import asdict
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO
 
 import click
 
@@ -35,7 +35,7 @@ from steadlib.errors import FormatError, InputError, NotFoundError
 from steadlib.files import open_regular
 from steadlib.limits import COPY_CHUNK_SIZE
 
-PackageInfo: TypeAlias = "tuple[Header, Metadata, list[PackagedFile]]"
+type PackageInfo = "tuple[Header, Metadata, list[PackagedFile]]"
 COLUMNS = ("mode", "size", "path", "link")
 
 

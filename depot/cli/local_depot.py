@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from depot.server.accounts_and_login import admin
-from depot.server.admin_messages import AdminRequest, Reply
+from depot.server.admin_messages import AdminRequest
 from depot.server.admin_socket import send_request
 from depot.server.storage import locations
 from depot.server.storage.locations import StorageLocations
@@ -58,7 +58,7 @@ def locate_storage(
     return locations.choose_locations(directory, os.environ, catalog, blobs)
 
 
-def run_admin_request(directory: Path, request: AdminRequest[Reply]) -> Reply:
+def run_admin_request[Reply](directory: Path, request: AdminRequest[Reply]) -> Reply:
     """Run an admin request in this process, or send it to the server if one is running.
 
     Raise UnavailableError if neither succeeds before the timeout.
@@ -79,7 +79,7 @@ def run_admin_request(directory: Path, request: AdminRequest[Reply]) -> Reply:
             time.sleep(ADMIN_RETRY_S)
 
 
-async def _run_without_server(directory: Path, request: AdminRequest[Reply]) -> Reply:
+async def _run_without_server[Reply](directory: Path, request: AdminRequest[Reply]) -> Reply:
     store = open_store(directory, locate_storage(directory))
     try:
         return await admin.execute_request(store, request)

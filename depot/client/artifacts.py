@@ -20,7 +20,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
@@ -107,9 +107,7 @@ class Noticed:
     text: str
 
 
-ArtifactEvent: TypeAlias = (
-    Downloading | Downloaded | DeltaDownloaded | CacheDropped | KeyTrusted | Noticed
-)
+ArtifactEvent = Downloading | Downloaded | DeltaDownloaded | CacheDropped | KeyTrusted | Noticed
 
 
 class KeyMissingError(TrustError):
@@ -238,7 +236,7 @@ class Artifacts:
             return await self.check(path, ident)
         except KeyMissingError:
             raise  # The file may be valid, so keep it until the key is imported.
-        except (TrustError, InputError):
+        except TrustError, InputError:
             path.unlink(missing_ok=True)
             raise
 

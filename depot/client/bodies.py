@@ -4,20 +4,16 @@
 suggests checking whether the server is a depot.
 """
 
-from typing import TypeVar
-
 from depot.client import responses
 from depot.client.advice import suggest_on_error
 from steadlib.errors import FormatError
 from steadlib.messages import from_plain
 
-T = TypeVar("T")
 
-
-def read_body(raw: bytes, body_type: type[T], thing: str) -> T:
+def read_body[T](raw: bytes, body_type: type[T], thing: str) -> T:
     return read_value(responses.decode(raw, thing), body_type, thing)
 
 
-def read_value(value: object, value_type: type[T], thing: str) -> T:
+def read_value[T](value: object, value_type: type[T], thing: str) -> T:
     with suggest_on_error(FormatError, responses.IS_DEPOT):
         return from_plain(value, value_type, thing=thing)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -25,11 +25,8 @@ from steadlib.errors import SteadError
 if TYPE_CHECKING:
     from depot.client.api import Depot
 
-Command = TypeVar("Command", bound=Callable[..., Any])
-T = TypeVar("T")
 
-
-def depot_options(command: Command) -> Command:
+def depot_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the `--url` and `--auth` options to a command."""
     url_help = (
         f"Depot URL [default: STEAD_DEPOT_URL, HAB_BLDR_URL or {DEFAULT_URL}]. "
@@ -47,7 +44,7 @@ def depot_options(command: Command) -> Command:
     return click.option("-u", "--url", metavar="URL", help=url_help)(command)
 
 
-def hook_timeout_option(command: Command) -> Command:
+def hook_timeout_option[Command: Callable[..., Any]](command: Command) -> Command:
     help_text = "Timeout for each hook; 0 disables it [default: the package's setting, or 600]."
     add_option = click.option(
         "--hook-timeout", type=Seconds(min=0), metavar="SECONDS", help=help_text
@@ -92,7 +89,7 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     return depot
 
 
-def run_with_depot(depot: Depot, operation: Callable[[Depot], Coroutine[Any, Any, T]]) -> T:
+def run_with_depot[T](depot: Depot, operation: Callable[[Depot], Coroutine[Any, Any, T]]) -> T:
     """Run `operation` with an open depot client, then close the client and return the result."""
     import asyncio
 

@@ -21,7 +21,6 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
 
 from depot.channel_state import ChannelState
 from depot.client.api import Depot
@@ -70,8 +69,8 @@ class Installed:
     ident: Ident
 
 
-Event: TypeAlias = Resolved | ArtifactEvent | Installed
-Watch: TypeAlias = Callable[[Event], None]
+Event = Resolved | ArtifactEvent | Installed
+type Watch = Callable[[Event], None]
 
 
 def silent(_event: Event, /) -> None:
@@ -236,7 +235,7 @@ async def _resolve_offline(
             await artifacts.check(cache / ident.archive_name(artifacts.target), ident)
         except KeyMissingError:
             raise
-        except (TrustError, InputError):
+        except TrustError, InputError:
             continue  # The file is corrupt or belongs to another package with a similar name.
         return InstallChoice(
             ident=ident, source=ReleaseSource.CACHE, reason="newest in the artifact cache"

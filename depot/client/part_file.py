@@ -58,7 +58,7 @@ class PartFile:
                 if os.fstat(fd).st_ino != path.stat().st_ino:
                     os.close(fd)
                     return None
-            except (BlockingIOError, FileNotFoundError):
+            except BlockingIOError, FileNotFoundError:
                 os.close(fd)
                 return None
         return cls(path, directory / name, fd)

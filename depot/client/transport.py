@@ -250,7 +250,7 @@ class Transport:
                     url, headers=headers, timeout=self._body_timeout
                 )
                 response = await stack.enter_async_context(request)
-        except (TimeoutError, aiohttp.ClientError):
+        except TimeoutError, aiohttp.ClientError:
             return None
         is_uncompressed = response.headers.get("Content-Encoding", "identity").lower() == "identity"
         accepted_statuses = (200, 206) if byte_range else (200,)
@@ -496,7 +496,7 @@ def _parse_problem(body: bytes) -> Mapping[str, object]:
     """Parse a problem document (RFC 9457). Return an empty mapping if it is invalid."""
     try:
         problem = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return problem if isinstance(problem, dict) else {}
 

@@ -19,7 +19,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from pathlib import Path
-from typing import TypeAlias
 
 from depot.client.advice import apply_or_approve
 from depot.client.api import Depot, UnreadFormatError, Uploaded
@@ -83,8 +82,8 @@ class EvidenceSkipped:
     ident: Ident
 
 
-Event: TypeAlias = KeyUploaded | Sending | Published | FormatSkipped | EvidenceSkipped
-Watch: TypeAlias = Callable[[Event], None]
+Event = KeyUploaded | Sending | Published | FormatSkipped | EvidenceSkipped
+type Watch = Callable[[Event], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,23 +3,21 @@
 The field names are the JSON keys. A request's `do` key holds the tag that identifies its type.
 """
 
-from typing import Any, Generic, TypeVar, get_args
+from types import get_original_bases
+from typing import get_args
 
 from msgspec import UNSET, Struct, UnsetType
 
 from steadlib.messages import from_plain
 
-Reply = TypeVar("Reply")
 
-
-class AdminRequest(Struct, Generic[Reply], tag_field="do"):
+class AdminRequest[Reply](Struct, tag_field="do"):
     """A request from the depot's operator. The type argument is the type of the reply."""
 
     @classmethod
     def read_reply(cls, value: object) -> Reply:
         """Convert a decoded JSON reply to this request's reply type."""
-        # Python 3.12 has types.get_original_bases() for this.
-        bases: Any = cls.__orig_bases__  # type: ignore[attr-defined]
+        bases = get_original_bases(cls)
         # For `class ListTokens(AdminRequest[Tokens])`, this yields `Tokens`.
         reply_type: type[Reply] = get_args(bases[0])[0]
         return from_plain(value, reply_type, thing="the depot's reply")

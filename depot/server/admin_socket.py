@@ -17,7 +17,7 @@ from typing import Final
 from msgspec import Struct
 
 from depot.server.accounts_and_login import admin
-from depot.server.admin_messages import AdminError, AdminRequest, Reply
+from depot.server.admin_messages import AdminError, AdminRequest
 from depot.server.log import log
 from depot.server.store import Store
 from steadlib import limits
@@ -79,7 +79,7 @@ async def _handle_request(
         return AdminError(
             get_base_error_name(error), error.thing, error.cause, error.next, error.error_code
         )
-    except (ValueError, RecursionError, TimeoutError):
+    except ValueError, RecursionError, TimeoutError:
         return AdminError(
             error="UsageError",
             thing="admin request",
@@ -96,7 +96,7 @@ def is_server_running(directory: Path) -> bool:
     return is_listening(directory / _SOCKET_NAME, limits.ADMIN_SOCKET_TIMEOUT_S)
 
 
-def send_request(directory: Path, request: AdminRequest[Reply]) -> Reply:
+def send_request[Reply](directory: Path, request: AdminRequest[Reply]) -> Reply:
     """Send a request to the data directory's server and block until it replies.
 
     Raise UnavailableError if no server is running. Errors from the server are re-raised.

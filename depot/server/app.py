@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from aiohttp import http_parser, web
 from msgspec.structs import replace
@@ -96,7 +96,7 @@ from steadlib.web.same_site import check_same_site
 TOKEN_TOUCH_INTERVAL_S: Final = 60.0
 # The time allowed for closing connections after the shutdown grace period.
 CLOSE_TIMEOUT_S: Final = 1.0
-Handler: TypeAlias = Callable[[RequestContext], Awaitable[web.StreamResponse]]
+type Handler = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 
 
 async def show_openapi(context: RequestContext) -> web.Response:
@@ -398,7 +398,7 @@ async def _handle_errors(
         error_fields = build_log_fields(error)
     except web.HTTPException as error:
         response = _build_error_response(request, _convert_http_exception(request, error))
-    except (ConnectionError, TimeoutError):
+    except ConnectionError, TimeoutError:
         log(
             "request.lost",
             method=request.method,

@@ -34,7 +34,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from functools import partial
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 from weakref import WeakValueDictionary
 
 from msgspec import Struct
@@ -68,7 +68,6 @@ from steadlib.errors import (
     UnavailableError,
 )
 
-T = TypeVar("T")
 # The Retry-After delay at the upload limit. Some active uploads should have finished by then.
 UPLOAD_RETRY_AFTER_S: Final = 10
 
@@ -330,7 +329,7 @@ class UploadReceiver:
                 )
             return package
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread, and wait for it to finish even if the task is cancelled.
 
         The staged file must not be discarded while the thread is using it.

@@ -16,7 +16,7 @@ import json
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 from urllib.parse import parse_qsl
 
 from aiohttp import web
@@ -44,7 +44,6 @@ from steadlib.limits import KIB
 # The number of bytes buffered before they are passed to a worker thread. Each handoff costs about
 # as much as writing 100 KiB.
 UPLOAD_BATCH_BYTES: Final = 512 * KIB
-T = TypeVar("T")
 UNSUPPORTED_FORMAT_ADVICE: Final = (
     "upgrade Stead on this host, or also publish the package in Habitat's format from the machine "
     "that built it: stead pkg convert FILE DIR --format habitat, then stead pkg upload DIR/FILE"
@@ -172,17 +171,17 @@ class RequestContext(Struct, frozen=True):
             raise UsageError(f"query parameter `{name}`", "is neither true nor false")
         return text in ("true", "1", "")  # A parameter without a value, as in `?exact`, is true.
 
-    async def read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query that finds only the packages that this request may see."""
         return await self.depot.store.read(lambda reader: query(self._restrict_reader(reader)))
 
-    async def read_inline(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read_inline[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a small index lookup like `read`, but without a worker thread."""
         return await self.depot.store.read_inline(
             lambda reader: query(self._restrict_reader(reader))
         )
 
-    async def write(self, change: Callable[[SqliteWriter], T], token: StoredToken) -> T:
+    async def write[T](self, change: Callable[[SqliteWriter], T], token: StoredToken) -> T:
         """Run a write transaction after confirming that the token is still authorized."""
 
         def recheck_and_change(writer: SqliteWriter) -> T:
@@ -333,7 +332,7 @@ class RequestContext(Struct, frozen=True):
             # Reject lone surrogates such as `\ud800`. JSON allows them, but the catalog and
             # responses cannot encode them.
             json.dumps(value, ensure_ascii=False).encode()
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise UsageError("this request", "is not JSON") from None
         if not isinstance(value, dict):
             raise UsageError("this request", "is not a JSON object")

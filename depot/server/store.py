@@ -24,7 +24,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from depot.server.channel_watch import ChannelWatch, get_long_poll_limit
 from depot.server.database.sqlite_reader import SqliteReader
@@ -47,7 +47,6 @@ if TYPE_CHECKING:
 
 # The number of threads that write and verify uploads, enough to saturate a disk and two cores.
 PUBLISH_THREADS: Final = 4
-T = TypeVar("T")
 
 
 class Store:
@@ -68,14 +67,14 @@ class Store:
             lock_fd  # The descriptor that holds the directory's lock, or -1 if none does.
         )
 
-    async def read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read[T](self, query: Callable[[SqliteReader], T]) -> T:
         return await self.catalog.read(query)
 
-    async def read_inline(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read_inline[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a small index lookup without a worker thread."""
         return await self.catalog.read_inline(query)
 
-    async def write(self, change: Callable[[SqliteWriter], T], *, by: str) -> T:
+    async def write[T](self, change: Callable[[SqliteWriter], T], *, by: str) -> T:
         """Run one write transaction on behalf of an account.
 
         Raise UnavailableError if the store is read-only after a disk failure.

@@ -70,7 +70,7 @@ class Customers:
         try:
             ports = list_api_ports(host)
             send("PUT", ports[number % len(ports)], f"/orders/{number}")
-        except (OSError, ZeroDivisionError):
+        except OSError, ZeroDivisionError:
             tally.failed += 1
             tally.last_failure_s = time.monotonic()
         else:

@@ -118,7 +118,7 @@ class Runner:
         ) as process:
             try:
                 output, errors = process.communicate(stdin, PROGRAM_TIMEOUT_S)
-            except (KeyboardInterrupt, subprocess.TimeoutExpired):
+            except KeyboardInterrupt, subprocess.TimeoutExpired:
                 stop(process)
                 raise
         if process.returncode != exit_code:
@@ -141,7 +141,9 @@ class Runner:
             for number in SIGNALS:
                 if signal.getsignal(number) != signal.SIG_IGN:  # Respect nohup.
                     signal.signal(number, interrupt)
-            exit_code = next(filter(None, map(self._run_step, steps, steps.values())), 0)
+            exit_code = next(
+                filter(None, map(self._run_step, steps, steps.values(), strict=False)), 0
+            )
             ignore_signals()
         except KeyboardInterrupt:
             pass  # The signal arrived between two steps.

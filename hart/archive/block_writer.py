@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from hashlib import blake2b
 from threading import Event
-from typing import BinaryIO, Final, NamedTuple, Self, TypeAlias
+from typing import BinaryIO, Final, NamedTuple, Self
 
 from hart.archive.archive_index import BLOCK, DIGEST, ArchiveIndex, PackedBlock, encode
 from hart.archive.compressed_parts import CompressedParts
@@ -33,9 +33,9 @@ class FileInBlock(NamedTuple):
     end: int
 
 
-Examine: TypeAlias = Callable[[bytearray, Sequence[FileInBlock]], None]
+type Examine = Callable[[bytearray, Sequence[FileInBlock]], None]
 # The boolean is true for the last part of a file. The result is a digest of the file so far.
-ExaminePart: TypeAlias = Callable[[bytearray, FileInBlock, bool], bytes | None]
+type ExaminePart = Callable[[bytearray, FileInBlock, bool], bytes | None]
 
 
 class BlockWriter:

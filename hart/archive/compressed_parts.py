@@ -55,7 +55,7 @@ class CompressedParts:
                     bytes(key): PartLocation(*location) for key, *location in rows
                 }
                 self._archive = str(archive)
-        except (OSError, ValueError, TypeError, msgpack.UnpackException):
+        except OSError, ValueError, TypeError, msgpack.UnpackException:
             return  # The index is missing or corrupt.
 
     def find(self, key: bytes) -> bytes | None:
@@ -65,11 +65,11 @@ class CompressedParts:
             return None
         try:
             archive = os.open(self._archive, os.O_RDONLY | os.O_CLOEXEC)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         try:
             packed = os.pread(archive, location.length, location.start)
-        except (OSError, TypeError, OverflowError, MemoryError):  # The index may be damaged.
+        except OSError, TypeError, OverflowError, MemoryError:  # The index may be damaged.
             return None
         finally:
             os.close(archive)

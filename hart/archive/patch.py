@@ -54,7 +54,7 @@ def rank_bases(
 
     def rank(base: Ident) -> tuple[int, bool, str, str]:
         parts = (re.split(r"[.-]", str(release.version)) for release in (ident, base))
-        shared_count = sum(takewhile(bool, map(eq, *parts)))
+        shared_count = sum(takewhile(bool, map(eq, *parts, strict=False)))
         return shared_count, base.origin == ident.origin, str(base.release), str(base.version)
 
     bases = [base for base in installed if base.name == ident.name]
@@ -144,7 +144,7 @@ def decode(data: bytes, *, thing: str) -> list[Part]:
         # The list is flat, with three values per part. A block has at most one part per byte.
         flat = msgpack.unpackb(data, max_array_len=3 * BLOCK, max_map_len=0)
         parts: list[Any] = [Part(*flat[offset : offset + 3]) for offset in range(0, len(flat), 3)]
-    except (ValueError, TypeError, msgpack.UnpackException):
+    except ValueError, TypeError, msgpack.UnpackException:
         parts = [Part("", 0, 0)]  # An invalid part, which the check below rejects.
     if not all(map(_is_valid, parts)) or sum(part.length for part in parts) > OLD_MAX:
         raise FormatError(thing, "the patch has an invalid list of old files")

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from hashlib import blake2b
 from pathlib import Path
-from typing import TypeAlias
 
 from hart.archive.archive_index import DIGEST, ArchiveIndex, largest
 from hart.archive.block_reader import BlockContent, BlockReader, Source, unpack_block
@@ -26,7 +25,7 @@ from hart.file_list import parse_checksums
 from steadlib.errors import FormatError, TrustError
 
 # The directory of the older release, or a function that locates each of its files.
-PatchBase: TypeAlias = Path | Callable[[str], Path]
+type PatchBase = Path | Callable[[str], Path]
 
 
 class PatchReader(BlockReader):

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from itertools import count
 from threading import Condition, Lock, Thread
-from typing import Final, TypeVar
+from typing import Final
 
 from steadlib.limits import MIB
 from steadlib.linux.cpus import count_cpus
@@ -17,7 +17,6 @@ from steadlib.linux.system_calls import LIBC
 ARCHIVE_THREADS_MAX: Final = 32  # Threads per package.
 # Memory budget of all threads for Stead's format. Each thread needs 16 MiB.
 ARCHIVE_MEMORY: Final = 64 * MIB
-T = TypeVar("T")
 
 # Parameters of mallopt(3).
 M_TRIM_THRESHOLD = -1
@@ -99,7 +98,7 @@ def for_each(jobs: Iterable[Callable[[], object]], threads: int) -> None:
         raise errors[min(errors)]
 
 
-def in_order(jobs: Iterable[Callable[[], T]], threads: int) -> Iterator[T]:
+def in_order[T](jobs: Iterable[Callable[[], T]], threads: int) -> Iterator[T]:
     """Run `jobs` in threads and yield their results in order.
 
     Each thread works at most one job ahead of the consumer. The threads also take turns advancing

@@ -115,7 +115,7 @@ def read_blocks(stream: BinaryIO) -> list[Block]:
             and sum(block.length for block in blocks) == stream_size - HEADER - tail_length
         )
         return blocks if is_complete and all(block.size for block in blocks) else []
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return []
     finally:
         stream.seek(start)

@@ -6,17 +6,12 @@ API. Import this module only when it is needed, because simple commands do not u
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
+from compression import zstd
 from typing import Any, Final
 
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import KIB
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 ZstdError = zstd.ZstdError
 ZstdFile = zstd.ZstdFile

@@ -157,7 +157,7 @@ def parse_json_fact(check: Check, text: str) -> Facts:
         return {}
     try:
         return {"json": json.loads(text)}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {"json": text}
 
 
@@ -233,7 +233,7 @@ def collect_file_facts(check: Check, environment: CheckEnvironment) -> Facts:
         # Follow a link only if necessary, so that a dangling link can still be checked.
         needs_target = bool(check.expected.keys() - {"exists", "type", "link"})
         file_stat = link_stat if link and not needs_target else path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {"exists": False}
     text = read_file_text(path) if {"content", "json"} & check.expected.keys() else ""
     return {

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
@@ -32,8 +31,6 @@ from steadlib.cli.options import cache_options, json_option
 from steadlib.errors import FormatError, NotFoundError, UsageError
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.text import decode_text, normalize_newlines
-
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def key_cache(root: str | None, cache_key_path: str | None) -> KeyCache:

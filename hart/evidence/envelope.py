@@ -15,7 +15,7 @@ import json
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from hart.keys.format import KeyName, PublicSigningKey, SecretSigningKey
 from steadlib.errors import FormatError, TrustError
@@ -25,9 +25,9 @@ STATEMENT_TYPE: Final = "https://in-toto.io/Statement/v1"
 SIGNATURE_SIZE: Final = 64  # In bytes.
 
 # Returns the trusted public key with a given name, or raises an error.
-Trust: TypeAlias = Callable[[KeyName], PublicSigningKey]
+type Trust = Callable[[KeyName], PublicSigningKey]
 # The (algorithm, lowercase hex digest) pairs of one package.
-Digests: TypeAlias = Collection[tuple[str, str]]
+type Digests = Collection[tuple[str, str]]
 
 
 class Kind(StrEnum):
@@ -141,7 +141,7 @@ def unseal(
             (str(entry.get("keyid", "")), base64.b64decode(entry["sig"], validate=True))
             for entry in envelope["signatures"]
         ]
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError, binascii.Error:
         return None
     if actual_type != payload_type:
         return None

@@ -37,7 +37,7 @@ def get_host_glibc() -> str | None:
     """Return the host's glibc version, or None if the host does not use glibc."""
     try:
         name, _, version = (os.confstr("CS_GNU_LIBC_VERSION") or "").partition(" ")
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
     return version if name == "glibc" else None
 

@@ -102,5 +102,5 @@ def render_launcher(program: Path, variables: Mapping[str, str]) -> str:
 def _has_content(file: str) -> bool:
     try:
         return Path(file).stat().st_size > 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

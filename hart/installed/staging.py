@@ -241,7 +241,7 @@ def sweep_one(path: Path) -> bool:
         with translate_os_errors(path.parent):
             fsync_dir(path.parent)
         remove_tree(path)
-    except (BlockingIOError, StorageError):
+    except BlockingIOError, StorageError:
         return False
     finally:
         os.close(fd)

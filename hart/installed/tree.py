@@ -28,7 +28,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 
 from hart import closure, file_list, metafiles
 from hart.archive.extract import announced, read_metafiles
@@ -113,9 +113,9 @@ class Removed:
 
 
 # These aliases are needed because InstalledTree.list shadows the builtin.
-Packages: TypeAlias = list[InstalledPackage]
-Problems: TypeAlias = list[Problem]
-Paths: TypeAlias = list[Path]
+type Packages = list[InstalledPackage]
+type Problems = list[Problem]
+type Paths = list[Path]
 
 
 class InstalledTree:
@@ -495,7 +495,7 @@ class InstalledTree:
         path = self.root.package(ident)
         try:
             metadata = metafiles.read(path, self.root)
-        except (InputError, NotFoundError):
+        except InputError, NotFoundError:
             return None
         if metadata.ident != ident:
             return None

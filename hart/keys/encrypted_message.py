@@ -94,7 +94,7 @@ class Sealed:
             if sender is None or self.nonce is None:
                 return bindings.crypto_box_seal_open(self.box, receiver.public.raw, receiver.raw)
             return bindings.crypto_box_open(self.box, self.nonce, sender.raw, receiver.raw)
-        except (CryptoError, ValueError):  # A box that is too short raises ValueError.
+        except CryptoError, ValueError:  # A box that is too short raises ValueError.
             raise TrustError(
                 subject, "cannot be decrypted: it was modified or encrypted with different keys"
             ) from None

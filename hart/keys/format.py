@@ -42,7 +42,7 @@ import re
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import ClassVar, TypeAlias, assert_never
+from typing import ClassVar, assert_never
 
 from nacl import bindings
 from nacl.bindings import crypto_sign, crypto_sign_open, crypto_sign_seed_keypair
@@ -253,7 +253,7 @@ class RingKey:
         return _format_key(self.kind, self.key, self.raw)
 
 
-Key: TypeAlias = PublicSigningKey | SecretSigningKey | PublicBoxKey | SecretBoxKey | RingKey
+Key = PublicSigningKey | SecretSigningKey | PublicBoxKey | SecretBoxKey | RingKey
 
 
 def generate_signing_pair(name: str, revision: str, seed: bytes | None = None) -> SecretSigningKey:
@@ -357,7 +357,7 @@ def decode_base64(text: str | bytes, *, thing: str, where: str) -> bytes:
     """
     try:
         raw = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise FormatError(thing, f"{where}: is not base64") from None
     if base64.b64encode(raw) != (text.encode() if isinstance(text, str) else text):
         raise FormatError(thing, f"{where}: is not canonical base64")

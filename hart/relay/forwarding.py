@@ -42,7 +42,7 @@ def serve(listeners: Mapping[socket.socket, Handler]) -> NoReturn:
             try:
                 client, _ = key.data.accept()
                 threading.Thread(target=listeners[key.data], args=(client,), daemon=True).start()
-            except (OSError, RuntimeError):  # The process has reached a limit on files or tasks.
+            except OSError, RuntimeError:  # The process has reached a limit on files or tasks.
                 time.sleep(ACCEPT_RETRY_S)
 
 

@@ -181,7 +181,7 @@ def find_differences(
                         content,
                         get_permissions(path, account, secret=path in secret_paths),
                     )
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 cause = "is missing"
             if cause:
                 differences[path] = cause

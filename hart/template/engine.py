@@ -155,7 +155,7 @@ def compile_template(
     try:
         body = parse(source, expand_partials(source, find_partial))
         render, sites, roots = compile_body(source, body, strict=strict, hook=hook)
-    except (RecursionError, MemoryError):
+    except RecursionError, MemoryError:
         raise source.limit("is too complex") from None
     return Template(name, strict, hook, source, render, sites, roots)
 

@@ -38,7 +38,7 @@ class CommandLine(NamedTuple):
     arguments: Sequence[str]
 
     @classmethod
-    def parse(cls, args: Sequence[str]) -> "CommandLine":
+    def parse(cls, args: Sequence[str]) -> CommandLine:
         """Split a command line. An `--env` before the command becomes its first argument."""
         leading: dict[str, str] = {}
         while args and (name := args[0].partition("=")[0]) in ("--on", "--env", "-e"):
@@ -68,7 +68,7 @@ class CommandLine(NamedTuple):
         """Whether the command itself has the option `--env`."""
         return any("--env" in parameter.opts for parameter in load(self.path).params)
 
-    def split_selector(self) -> tuple["CommandLine", str]:
+    def split_selector(self) -> tuple[CommandLine, str]:
         """Return the line without `--env`, and its value. Another program's arguments stay."""
         arguments = list(self.arguments)
         is_forwarding = not load(self.path).context_settings.get("allow_interspersed_args", True)
@@ -82,7 +82,7 @@ class CommandLine(NamedTuple):
                 break
         return self, ""
 
-    def to_fleet_command(self) -> "CommandLine":
+    def to_fleet_command(self) -> CommandLine:
         """Return the fleet's counterpart of an everyday command."""
         line = CommandLine.parse(EVERYDAY_COMMANDS[self.path].split())
         return CommandLine(self.host, line.path, [*line.arguments, *self.arguments])

@@ -18,7 +18,7 @@ from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.invocation import get_remote_host
 from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, SteadError
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.cli import options
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import FleetHost, FleetState, GetFleet
@@ -110,11 +110,11 @@ class Ring:
         self.remote_host = get_remote_host() or ("" if root else os.environ.get(URL_VARIABLE, ""))
         self.member_id = ""  # The host that responds to `send`, once the state has been fetched.
 
-    def send(self, request: Request[Reply], *, shown: bool = True) -> Reply:
+    def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
         with addressing(self.remote_host):
             return options.send(self.root, request, shown=shown)
 
-    def send_to(self, member_id: str, request: Request[Reply]) -> Reply:
+    def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
         """Send a request to a particular host."""
         if member_id == self.member_id:
             return self.send(request)

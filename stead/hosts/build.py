@@ -14,7 +14,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
@@ -55,8 +55,6 @@ from steadlib.limits import LOCK_FILE_MAX
 
 if TYPE_CHECKING:
     from stead.hosts.local_image import LocalImage
-
-Reply = TypeVar("Reply")
 
 
 class PlanChoice(NamedTuple):
@@ -235,7 +233,7 @@ class Builder:
         )
         return self._call_build(request)
 
-    def _call_build(self, request: Operation[Reply]) -> Reply:
+    def _call_build[Reply](self, request: Operation[Reply]) -> Reply:
         """Run a build. A remote builder that cannot download bubblewrap gets it from here."""
         try:
             return self.agent.call(request, told=show_indented)

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.features.certificates.cli.authority import (
     AUTHORITIES,
     TRUST_MAX,
@@ -41,7 +41,7 @@ POLL_S: Final = 0.3
 
 
 class Supervisor(Protocol):
-    def send(self, request: Request[Reply]) -> Reply: ...
+    def send[Reply](self, request: Request[Reply]) -> Reply: ...
 
 
 def get_directory(authority: str) -> str:

@@ -49,7 +49,6 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, SteadError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import ProgressCallback, ignore
-from supervisor.base.control.messages import Reply
 from supervisor.base.control.progress import decode_progress
 
 Sink = Callable[[bytes], object]
@@ -129,7 +128,7 @@ class Agent:
     def say(self, text: str) -> None:
         say(f"{self.shown_name}: {text}")
 
-    def call(
+    def call[Reply](
         self,
         operation: Operation[Reply],
         *,
@@ -148,7 +147,7 @@ class Agent:
             return operation.read_reply(Response(result=result))
         return self._exchange(operation, on_progress=told, sink=sink, source=source)
 
-    def _exchange(
+    def _exchange[Reply](
         self,
         operation: Operation[Reply],
         *,
@@ -224,7 +223,7 @@ class Agent:
         while not self._closed.wait(HEARTBEAT_INTERVAL_S):
             self._send(Call())
 
-    def _read_frames(self) -> Generator[dict[str, object], None, None]:
+    def _read_frames(self) -> Generator[dict[str, object]]:
         stream: Any = self._process.stdout
         with stream:
             # Skip any output from login scripts.

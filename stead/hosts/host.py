@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from stead.hosts.connection import Agent
 from stead.hosts.operations import Forward
@@ -15,15 +15,12 @@ from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 from supervisor.base.control.client import ProgressCallback, ignore
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.model.messages.ring import GetRingStatus, RingStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-def map_concurrently(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
+def map_concurrently[T, R](items: Iterable[T], work: Callable[[T], R]) -> list[R]:
     """Call `work` on all items concurrently and return the results.
 
     If any call fails, raise the first error after all calls have finished.
@@ -72,7 +69,7 @@ class HostConnection(Agent):
     def forget_replies(self) -> None:
         """Make the next queries reach the host. Only a project's hosts keep earlier replies."""
 
-    def send(
+    def send[Reply](
         self, request: Request[Reply], *, told: ProgressCallback = ignore, starts_s: float = 0
     ) -> Reply:
         """Send a request to the host's supervisor, waiting up to `starts_s` for it to start.

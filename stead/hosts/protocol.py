@@ -17,7 +17,7 @@ in `operations.py`.
 
 from __future__ import annotations
 
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgpack
 from msgspec import UNSET, Struct
@@ -57,7 +57,6 @@ PROJECTS_DIR: Final = "/hab/projects"
 PACKAGES_DIR: Final = f"{PROJECTS_DIR}/.packages"
 LOCK_PATH: Final = f"{PROJECTS_DIR}/.lock"
 JOURNAL_FILE: Final = "cutover.json"  # A project has this file during a restore's cutover.
-Reply_co = TypeVar("Reply_co", covariant=True)
 
 
 class Hello(Struct):
@@ -97,7 +96,7 @@ class Response(Struct, omit_defaults=True):
     result: object = UNSET
 
 
-class Operation(Struct, Generic[Reply_co], tag_field="operation", omit_defaults=True):
+class Operation[Reply_co](Struct, tag_field="operation", omit_defaults=True):
     """The base class for requests to an agent.
 
     The type argument is the reply type, and the tag is the operation's name on the wire. Old agents

@@ -125,7 +125,7 @@ class Ssh:
         """Return the IPv4 address of the host's name on this machine, or "" if it has none."""
         try:
             return socket.gethostbyname(self._config.get("hostname", self.login.host))
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return ""
 
     def become_root(self) -> None:

@@ -42,7 +42,7 @@ def has_hostname(ssh: Ssh, name: str) -> bool:
     return ssh.run("uname -n", as_root=False).split()[-1:] == [name]
 
 
-def connect_in_turn(logins: Sequence[Login]) -> Generator[Ssh, None, None]:
+def connect_in_turn(logins: Sequence[Login]) -> Generator[Ssh]:
     """Yield a connection to each reachable host. Raise UnavailableError if there is none."""
     errors: list[UnavailableError] = []
     for login in logins:

@@ -35,7 +35,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, Unavailabl
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.features.projects.record import Record, pick_newest_record
 from supervisor.model.messages.config import ChangeSecretReaders, StoredSecret
 from supervisor.model.messages.host_file import GetHostState
@@ -68,7 +68,7 @@ class Host(HostConnection):
     def forget_replies(self) -> None:
         self.snapshots.clear()
 
-    def call(
+    def call[Reply](
         self,
         operation: Operation[Reply],
         *,

@@ -15,7 +15,7 @@ def read_last_deployment(directory: Path, service: str) -> LastDeployment:
     try:
         generation, _, base_backup = Path(f"{hosts_file}.generation").read_text().partition(" ")
         return LastDeployment(logins, int(generation), base_backup.strip())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return LastDeployment(logins)
 
 

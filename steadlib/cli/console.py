@@ -19,7 +19,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import IO, Any, BinaryIO, Final, TextIO, TypeAlias
+from typing import IO, Any, BinaryIO, Final, TextIO
 
 from msgspec import Struct
 
@@ -39,7 +39,7 @@ from steadlib.messages import to_plain
 __all__ = ["display_width", "escape_controls", "format_table", "format_value"]
 
 # A callback that receives the number of completed units and the total, if known.
-Progress: TypeAlias = Callable[[int, int | None], None]
+type Progress = Callable[[int, int | None], None]
 
 # ANSI SGR codes.
 RED = "31"
@@ -84,7 +84,7 @@ def get_terminal_width(stream: IO[str]) -> int:
     """Return the width of the stream's terminal in columns, or 80 if it is unknown."""
     try:
         return os.get_terminal_size(stream.fileno()).columns or DEFAULT_WIDTH
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return DEFAULT_WIDTH
 
 

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from enum import StrEnum
-from typing import Any, Literal, Required, TypedDict, TypeVar, Unpack
+from typing import Any, Literal, Required, TypedDict, Unpack
 
 import click
 
 from steadlib.cli.duration import parse_duration
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Section(StrEnum):

@@ -6,9 +6,10 @@ An option overrides the environment, and a Stead variable overrides its Habitat 
 
 from __future__ import annotations
 
-import click
+from collections.abc import Callable
+from typing import Any
 
-from steadlib.cli.declare import F
+import click
 
 root_option = click.option(
     "--root",
@@ -23,6 +24,6 @@ keys_option = click.option(
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the output as JSON.")
 
 
-def cache_options(command: F) -> F:
+def cache_options[F: Callable[..., Any]](command: F) -> F:
     """Add the `--root` and `--cache-key-path` options to a command."""
     return root_option(keys_option(command))

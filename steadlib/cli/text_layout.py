@@ -90,7 +90,7 @@ def escape_document(document: str, encoding: str, *, toml: bool = False) -> str:
 def is_encodable(char: str, encoding: str) -> bool:
     try:
         char.encode(encoding)
-    except (UnicodeEncodeError, LookupError):
+    except UnicodeEncodeError, LookupError:
         return False
     return True
 

@@ -83,5 +83,5 @@ def _has_certificates(ca_file: str) -> bool:
     """Return whether a CA file has certificates. OpenSSL silently ignores it otherwise."""
     try:
         return bool(ca_file) and ssl.create_default_context(cafile=ca_file) is not None
-    except (OSError, ssl.SSLError):
+    except OSError, ssl.SSLError:
         return False

@@ -66,7 +66,7 @@ def parse_binary(data: bytes | mmap) -> Binary | None:
         return None
     try:
         return read_dynamic(data)
-    except (struct.error, ValueError, OverflowError):
+    except struct.error, ValueError, OverflowError:
         return None
 
 

@@ -194,7 +194,7 @@ def due_after(schedule: Schedule, anchor: float) -> float:
         return next(times).timestamp()
     except CronSimError as error:
         raise FormatError(f"cron {schedule.cron!r}", f"is invalid: {error}".lower()) from None
-    except (StopIteration, OverflowError, ValueError, OSError):
+    except StopIteration, OverflowError, ValueError, OSError:
         # The next run would be after the year 9999.
         raise FormatError(f"cron {schedule.cron!r}", "never matches any date") from None
 

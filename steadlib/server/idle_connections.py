@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from aiohttp import web
 
@@ -32,10 +32,7 @@ class Activity(Protocol):
     idle_since: float | None  # When the last request finished.
 
 
-AnyConnection = TypeVar("AnyConnection", bound=Activity)
-
-
-def select_connections_to_close(
+def select_connections_to_close[AnyConnection: Activity](
     connections: Iterable[AnyConnection], now: float, max_connections: int
 ) -> list[AnyConnection]:
     """Return the connections to close. `max_connections` is the server's connection limit."""

@@ -15,7 +15,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from ssl import SSLContext
-from typing import Final, TypeAlias
+from typing import Final
 
 from steadlib import limits
 from steadlib.server.connection_slots import ConnectionSlot, ConnectionSlots, Refusal
@@ -26,7 +26,7 @@ ACCEPT_PAUSE_S: Final = 1.0
 OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 # A protocol factory. The protocol must release its slot when the connection is lost.
-ProtocolFactory: TypeAlias = Callable[[ConnectionSlot], asyncio.BaseProtocol]
+type ProtocolFactory = Callable[[ConnectionSlot], asyncio.BaseProtocol]
 
 
 class Listener:
@@ -66,7 +66,7 @@ class Listener:
         for _ in range(ACCEPTS_PER_ITERATION):
             try:
                 connection, address = listening.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 if error.errno not in OUT_OF_RESOURCES:

@@ -36,7 +36,7 @@ def create_listening_socket(
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(is_ipv6_only))
         sock.bind(address)
         sock.listen(BACKLOG)
-    except (OSError, OverflowError):  # A port above 65535 raises OverflowError.
+    except OSError, OverflowError:  # A port above 65535 raises OverflowError.
         sock.close()
         raise
     return sock

@@ -235,7 +235,7 @@ def read_expiry(path: Path) -> float:
         begin = text.index(ssl.PEM_HEADER)
         end = text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)
         return parse_expiry(ssl.PEM_cert_to_DER_cert(text[begin:end]))
-    except (OSError, ValueError, FormatError):
+    except OSError, ValueError, FormatError:
         return 0.0
 
 

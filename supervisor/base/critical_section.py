@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class CriticalSection:
@@ -26,7 +24,7 @@ class CriticalSection:
         # The event loop keeps only weak references to tasks.
         self._running: asyncio.Task[Any] | None = None
 
-    async def run(
+    async def run[T](
         self,
         work: Callable[[], Coroutine[Any, Any, T]],
         *,

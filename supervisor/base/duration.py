@@ -67,7 +67,7 @@ def _read_time(text: str, now: datetime, option: str, *, forward: bool = False) 
             return now + timedelta(seconds=seconds if forward else -seconds)
         moment = _read_calendar_time(text, now, subject)
         moment.astimezone(UTC)  # This raises OverflowError near the limits of the datetime range.
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise UsageError(subject, "is not a valid time", next=f"use {EXAMPLES}") from None
     return moment
 

@@ -8,7 +8,6 @@ supervisor/api/parts.py.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from typing import TypeVar
 
 
 class HostPart:
@@ -42,9 +41,6 @@ class FunctionPart(HostPart):
         await self._run()
 
 
-Part = TypeVar("Part", bound=HostPart)
-
-
 class HostParts:
     """The parts of a host in the order in which they start, with a lookup by class."""
 
@@ -57,7 +53,7 @@ class HostParts:
     def __iter__(self) -> Iterator[HostPart]:
         return iter(self._parts)
 
-    def __getitem__(self, part_type: type[Part]) -> Part:
+    def __getitem__[Part: HostPart](self, part_type: type[Part]) -> Part:
         """Return the first part of this class. Raise KeyError if the host has none."""
         for part in self._parts:
             if isinstance(part, part_type):

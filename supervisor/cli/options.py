@@ -7,17 +7,18 @@ import os
 import re
 import time
 from collections.abc import Callable, Mapping
+from typing import Any
 
 import click
 
 from hart.root import Root
 from steadlib.cli import console
-from steadlib.cli.declare import F, Seconds
+from steadlib.cli.declare import Seconds
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.messages import to_plain
 from supervisor.base.control import client
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.control.not_running import add_diagnosis, find_running_roots, suggest_roots
 from supervisor.base.control.signed import Sign, send_signed
@@ -31,7 +32,7 @@ INVALID_NAME_CHARACTERS = re.compile(r"[^\w.@+-]+")
 _DELEGATES: list[Sign] = []
 
 
-def seconds_option(
+def seconds_option[F: Callable[..., Any]](
     name: str, field: str, help_text: str, *, minimum: float = 0, is_local: bool = False
 ) -> Callable[[F], F]:
     """Return a decorator that adds an option for a duration in seconds.
@@ -65,7 +66,7 @@ def get_login_name() -> str:
     try:
         sudo_user = os.environ.get("SUDO_USER") if os.geteuid() == 0 else None
         username = sudo_user or getpass.getuser()
-    except (OSError, KeyError):  # In a container, the UID may have no user name.
+    except OSError, KeyError:  # In a container, the UID may have no user name.
         username = f"uid-{os.getuid()}"
     if not username.isalnum():
         username = INVALID_NAME_CHARACTERS.sub("-", username)
@@ -87,7 +88,9 @@ def build_wrong_root_hint(root: str | None, advice: str) -> tuple[str, str]:
     return f"; STEAD_ROOT is not set, so {searched_root} was searched", advice
 
 
-def send_when_started(root: str | None, request: Request[Reply], wait_s: float | None) -> Reply:
+def send_when_started[Reply](
+    root: str | None, request: Request[Reply], wait_s: float | None
+) -> Reply:
     """Send a request, after waiting up to `wait_s` for a supervisor that is starting."""
     deadline = time.monotonic() + (wait_s or 0)
     while True:
@@ -100,7 +103,7 @@ def send_when_started(root: str | None, request: Request[Reply], wait_s: float |
             time.sleep(0.1)
 
 
-def send(
+def send[Reply](
     root: str | None,
     request: Request[Reply],
     *,
@@ -147,7 +150,7 @@ def sign_locally(challenge: bytes, request: Mapping[str, object]) -> bytes:
     return sign_request(challenge, request, target=LOCAL_TARGET)
 
 
-def send_with_callbacks(
+def send_with_callbacks[Reply](
     root: str | None,
     request: Request[Reply],
     say: client.ProgressCallback,

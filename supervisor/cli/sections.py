@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.declare import F, Seconds
+from steadlib.cli.declare import Seconds
 from steadlib.errors import FormatError
 from supervisor.base.control.messages import DURATION_MAX_S
 
 if TYPE_CHECKING:
-    OptionSpec: TypeAlias = tuple[tuple[str, ...], Mapping[str, Any]]
+    type OptionSpec = tuple[tuple[str, ...], Mapping[str, Any]]
 
 
 class RequestSeconds(Seconds):
@@ -35,7 +35,7 @@ OTHER_SECTION: Final = "Other options"  # This section is shown last.
 SECONDS: Final = {"type": RequestSeconds(min=0), "metavar": "SECONDS"}
 
 
-def option(section: str, *names: str, **settings: Any) -> Callable[[F], F]:
+def option[F: Callable[..., Any]](section: str, *names: str, **settings: Any) -> Callable[[F], F]:
     return click.option(*names, cls=declare.SectionOption, section=section, **settings)
 
 
@@ -49,7 +49,9 @@ def get_parameter_names(table: Mapping[str, Sequence[OptionSpec]]) -> frozenset[
     return frozenset(str(click.Option(names).name) for rows in table.values() for names, _ in rows)
 
 
-def with_options(table: Mapping[str, Sequence[OptionSpec]], **defaults: Any) -> Callable[[F], F]:
+def with_options[F: Callable[..., Any]](
+    table: Mapping[str, Sequence[OptionSpec]], **defaults: Any
+) -> Callable[[F], F]:
     """Return a decorator that adds all options of a table to a command.
 
     `table` maps section titles to rows. `defaults` are option settings that a row can override.

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import islice
-from typing import Final, Generic, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 # A reader that has missed more changes than this must read the whole table.
 MAX_ENTRIES: Final = 1024
 
 
-class ChangeLog(Generic[T]):
+class ChangeLog[T]:
     """A bounded log of the most recently changed keys.
 
     `count` is the total number of changes, including those that are no longer in the log.
@@ -32,7 +31,7 @@ class ChangeLog(Generic[T]):
         return set(islice(reversed(self._keys), count)) if count <= len(self._keys) else None
 
 
-class ChangeReader(Generic[T]):
+class ChangeReader[T]:
     """The position of one reader in a change log."""
 
     def __init__(self) -> None:

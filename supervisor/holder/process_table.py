@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Mapping, MutableSequence, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from steadlib.limits import HOLDER_SERVICES_MAX, KIB, LOG_PIPE_SIZE
 from steadlib.linux import procfs
@@ -73,7 +73,6 @@ STOP_POLL_S: Final = 0.05
 # The name prefixes of the log pipes and readiness channels that are passed across exec. They are
 # part of the upgrade protocol, so never change them.
 LOG_FD_PREFIX, READINESS_FD_PREFIX = "log ", "ear "
-T = TypeVar("T")
 
 
 class RefusedError(Exception):
@@ -678,7 +677,7 @@ class ProcessTable:
         )
 
 
-def _rename_keys(mapping: dict[str, T], names: Mapping[str, str]) -> None:
+def _rename_keys[T](mapping: dict[str, T], names: Mapping[str, str]) -> None:
     """Rename several dictionary keys simultaneously."""
     moved = {new: mapping.pop(old) for old, new in names.items() if old in mapping}
     mapping.update(moved)

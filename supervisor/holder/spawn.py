@@ -337,7 +337,7 @@ def _apply_rlimits(request: StartRequest, cgroup_paths: Sequence[str]) -> list[s
             continue
         try:
             resource.setrlimit(kind, (int(amount), int(amount)))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             _, hard = resource.getrlimit(kind)
             resource.setrlimit(kind, (hard, hard))
             warnings.append(f"{name} {int(amount)}: reduced to {hard}, the holder's hard limit")

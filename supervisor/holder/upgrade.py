@@ -79,7 +79,7 @@ def parse_handover(text: str) -> HandoverState:
     """
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return HandoverState()
     if not isinstance(value, dict):
         return HandoverState()

@@ -42,7 +42,7 @@ class AbsentMembers:
             rows = from_plain(
                 checksummed_file.read(path) or [], list[AbsentMember], thing=str(path)
             )
-        except (checksummed_file.Damaged, SteadError):
+        except checksummed_file.Damaged, SteadError:
             rows = []
         self.by_id = {row.id: row for row in rows}
         self._saved = self.by_id

@@ -994,7 +994,7 @@ class Ring:
         """
         try:
             return int(self._rejoin_path.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0 if is_absent(self._rejoin_path) else self.identity.generation
 
     def _read_departure_reason(self) -> str:

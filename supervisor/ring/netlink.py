@@ -47,7 +47,7 @@ def read_network() -> Network:
     """Return the host's current interface addresses and default source addresses."""
     try:
         return _read_network()
-    except (OSError, struct.error):
+    except OSError, struct.error:
         # Some sandboxes lack netlink. Connecting a UDP socket reveals the source address without
         # sending a packet.
         sources = tuple(

@@ -66,7 +66,7 @@ def add_verifiers(ring: Ring) -> tuple[dict[str, sealed.SealedSecret], list[str]
         if not secret.verifier:
             try:
                 renewed[record.key] = sealed.change_readers(secret, group, name, ring.identity.key)
-            except (DeniedError, TrustError):
+            except DeniedError, TrustError:
                 remaining.add(group)
     return renewed, sorted(remaining)
 

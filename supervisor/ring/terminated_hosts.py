@@ -29,7 +29,7 @@ class TerminatedHosts:
         self._path = path
         try:
             rows = from_plain(checksummed_file.read(path) or {}, dict[bytes, int], thing=str(path))
-        except (checksummed_file.Damaged, SteadError):
+        except checksummed_file.Damaged, SteadError:
             rows = {}
         self._generations = self._saved = rows
 

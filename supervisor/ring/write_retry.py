@@ -10,17 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from steadlib.errors import ConflictError
 
 # The maximum number of attempts. Up to this many concurrent commands can all succeed.
 RING_WRITE_TRIES: Final = 100
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def retry_on_stale_write(attempt: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def retry_on_stale_write[**P, T](
+    attempt: Callable[P, Awaitable[T]],
+) -> Callable[P, Coroutine[Any, Any, T]]:
     """Decorate a coroutine function so that it is retried after a stale write.
 
     The function should read, validate and then write. Everything that it does before the write must

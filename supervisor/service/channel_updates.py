@@ -174,7 +174,7 @@ async def fetch_latest_for_status(host: HostPort, service: Service) -> bool:
         head = await host.depots.fetch_latest(
             spec.url, release_choice.get_polled_ident(spec), channel=spec.channel
         )
-    except (SteadError, OSError):
+    except SteadError, OSError:
         return False
     if service.spec is spec:
         service.records.record_channel_head(head, spec.channel, clock.wall())

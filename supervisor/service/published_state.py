@@ -174,7 +174,7 @@ class PublishedState:
                 exports = collect_exports(package.metadata, service.run.cfg)
             else:
                 exports = read_exports(host, spec, package, service.configuration.next_document)
-        except (SteadError, OSError):
+        except SteadError, OSError:
             return self.inactive_member  # The start reports the error.
         return GroupMember(
             group=spec.service_group,

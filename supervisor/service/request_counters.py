@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from steadlib.errors import SteadError
 from steadlib.files import read_optional
@@ -27,14 +27,13 @@ from supervisor.model.traffic.responses import (
     parse_group_counters,
 )
 
-T = TypeVar("T")
 REQUEST_COUNTERS_DIR: Final = "var/requests"  # Relative to the reverse proxy's service directory.
 # The maximum number of counter files to read, which covers ten minutes of restarts.
 COUNTER_FILES_MAX: Final = 32
 COUNTER_FILE_SIZE_MAX: Final = 4 * MIB  # This is enough for thousands of groups.
 
 
-def read_counter_files(
+def read_counter_files[T](
     directory: Path, parse: Callable[[object], T | None], earlier: Mapping[str, Mapping[str, T]]
 ) -> dict[str, Mapping[str, T]]:
     """Return the parsed entries by file name and service group. This function blocks.

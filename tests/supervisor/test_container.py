@@ -55,7 +55,7 @@ def can_unshare() -> bool:
             ).returncode
             == 0
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 
@@ -65,7 +65,7 @@ needs_namespaces = pytest.mark.skipif(not can_unshare(), reason="needs to make P
 def list_children(pid: int) -> list[int]:
     try:
         return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
 
 
@@ -80,7 +80,7 @@ def list_descendants(pid: int) -> list[int]:
 def read_state(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

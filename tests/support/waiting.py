@@ -8,9 +8,7 @@ from collections.abc import Callable
 
 # These are imported by name because some tests replace the functions of the `time` module.
 from time import monotonic, sleep
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 # This only guards against hangs, so it allows for a heavily loaded machine. A test that must not
 # pass because of a fallback timer either sets that timer well above this value or uses `within_s`.
@@ -20,7 +18,7 @@ DEADLINE_S = 60.0
 NOT_READY = (OSError, ValueError, KeyError, AssertionError)
 
 
-def until(
+def until[T](
     what: str,
     check: Callable[[], T],
     *,

@@ -203,7 +203,7 @@ def find_scheduled_jobs(
     """Yield the jobs in the `cron` list of app.json, a format used by Dokku and others."""
     try:
         rows: Any = json.loads(application.text("app.json") or "{}").get("cron", [])
-    except (SteadError, ValueError, AttributeError):
+    except SteadError, ValueError, AttributeError:
         return
     names = set(used_names)
     if not isinstance(rows, list):

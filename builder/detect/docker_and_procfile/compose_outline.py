@@ -78,7 +78,7 @@ def _parse_documents(text: str) -> list[dict[str, Any]]:
         documents = load_documents(
             text.replace("\t", " ")
         )  # PyYAML allows fewer tabs than Compose.
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         return []  # Compose reports the error.
     return [document for document in documents if isinstance(document, dict)]
 

@@ -105,7 +105,7 @@ def _is_capable(program: Path) -> bool:
         output = _run_config(program, (("compose.yaml", PROBE),), ("compose.yaml",))
         service = json.loads(output)["services"]["a"]
         return service["volumes"][0]["source"] == "${A:-./a}" and "user" not in service
-    except (UnavailableError, ValueError, LookupError, TypeError):
+    except UnavailableError, ValueError, LookupError, TypeError:
         return False
 
 

@@ -31,7 +31,7 @@ def insert_stand_ins(text: str) -> str:
         return text
     try:
         documents = list(yaml.compose_all(text.replace("\t", " "), yaml.SafeLoader))
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         return text  # Compose reports the error.
     spans = {
         (node.start_mark.index, node.end_mark.index): value

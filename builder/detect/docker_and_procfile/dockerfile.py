@@ -177,7 +177,7 @@ def parse_command(text: str) -> tuple[str, ...]:
 def parse_json_list(text: str) -> tuple[str, ...] | None:
     try:
         words = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return tuple(map(str, words)) if isinstance(words, list) else None
 

@@ -289,7 +289,7 @@ def is_unedited(generated: GeneratedPlan, directory: Path) -> bool:
             for path, text in generated.files.items()
             if path != DEFAULTS_FILE
         )
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return False
 
 
@@ -605,7 +605,7 @@ class TrialCache:
             port = data["seen"].pop("port")
             result = TrialResult(**data["seen"], port=Port(**port) if port else None)
             attempts = int(data.get("times", 1))
-        except (OSError, ValueError, TypeError, KeyError):
+        except OSError, ValueError, TypeError, KeyError:
             return None
         if data.get("text") != self.plan_hash:
             return None

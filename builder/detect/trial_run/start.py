@@ -238,7 +238,7 @@ def run_inside_script(
         return msgspec.convert(
             json.loads((work_dir / "task/result.json").read_bytes()), Facts, str_keys=True
         )
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # The script ended without a result. Report this as a failure of the program.
         return Facts(exit_code=-1, output=limit_error or "\n".join(process.tail(log.path)))
 

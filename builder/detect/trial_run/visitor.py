@@ -233,7 +233,7 @@ class Visitor:
         except HTTPError as error:
             error.close()
             return None
-        except (OSError, HTTPException, ValueError):
+        except OSError, HTTPException, ValueError:
             return None
         page = Page(address)
         if content_type == "text/html":

@@ -97,7 +97,7 @@ def find_bubblewrap(root: Root, environ: Mapping[str, str]) -> Bubblewrap:
     try:
         if marker.read_text() == probe_id:
             return Bubblewrap(program)
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         pass
     probe_argv = [
         program,

@@ -127,6 +127,6 @@ def read_private_memory(pid: int) -> int:
     """Return a process's resident memory in bytes, excluding shared pages."""
     try:
         _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return (resident - shared) * PAGE_SIZE

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
@@ -10,7 +10,6 @@ from msgspec import Meta, Struct
 from hart.target import Target
 from steadlib.errors import FormatError
 
-T = TypeVar("T")
 Digest = Annotated[str, Meta(pattern=r"\A(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128})\Z")]
 
 
@@ -88,7 +87,7 @@ class ImageConfig(Struct, frozen=True):
     config: RunConfig | None = None
 
 
-def decode(data: bytes, kind: type[T], subject: str) -> T:
+def decode[T](data: bytes, kind: type[T], subject: str) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -59,7 +59,7 @@ def list_components(
                 try:
                     with _copy_out(image, inode, scratch / "rpmdb") as copy:
                         packages += _read_rpm(copy)
-                except (sqlite3.Error, struct.error, ValueError, KeyError, TypeError):
+                except sqlite3.Error, struct.error, ValueError, KeyError, TypeError:
                     warn(f"the SBOM lacks the image's RPM packages: cannot read /{path}")
                     yield Component(name="unlisted-packages", purl=UNLISTED)
             elif choose_reader(path) or path.endswith(".jar"):

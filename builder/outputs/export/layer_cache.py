@@ -43,7 +43,7 @@ class LayerCache:
                 return None
             link_or_copy(file, blobs / layer.digest)
             os.utime(file, (self.now_s, self.now_s))
-        except (OSError, SteadError, ValueError, TypeError):
+        except OSError, SteadError, ValueError, TypeError:
             return None
         return layer
 

@@ -144,7 +144,7 @@ def download_or_build(
     tree = InstalledTree(options.root)
     try:
         program = choose_version(dependency, options, report)
-    except (NotFoundError, UnavailableError):
+    except NotFoundError, UnavailableError:
         if try_install(family, tree, options, report):
             existing = find_installed(options, family, dependency, report, needs_pip=needs_pip)
             if existing:

@@ -103,7 +103,7 @@ def list_php_extensions(program: Program, context: FetchContext) -> str:
             if satisfies_alternative(deb.query_version(names[0], context), series)
             else ""
         )
-    except (NotFoundError, UnavailableError):
+    except NotFoundError, UnavailableError:
         return ""
 
 

@@ -65,5 +65,5 @@ def parse_build_requires(text: str, default: tuple[str, ...]) -> tuple[str, ...]
     try:
         build_system = tomllib.loads(normalize_newlines(text)).get("build-system", {})
         return tuple(map(str, build_system["requires"])) if build_system else default
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return default

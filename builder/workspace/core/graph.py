@@ -12,7 +12,6 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -22,7 +21,7 @@ from hart.version import ident_key
 from steadlib.errors import PlanError
 
 # Maps each plan to the plans that it depends on directly.
-DependencyGraph: TypeAlias = Mapping[Ident, Collection[Ident]]
+type DependencyGraph = Mapping[Ident, Collection[Ident]]
 
 COMMENT = re.compile(r"(?:^|\s)#.*")
 

@@ -22,7 +22,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from depot import channel_state
 from depot.channel_state import ChannelState
@@ -37,8 +37,8 @@ from steadlib.errors import ErrorCode, NotFoundError, SteadError, TrustError
 
 # A function that takes the latest state and the current time in microseconds. It returns the next
 # state, or None to leave the state unchanged.
-StateChange: TypeAlias = Callable[[ChannelState, int], ChannelState | None]
-Warn: TypeAlias = Callable[[str], None]
+type StateChange = Callable[[ChannelState, int], ChannelState | None]
+type Warn = Callable[[str], None]
 PUBLIC: Final = "public"
 # The maximum number of attempts when other clients sign the same channel concurrently.
 ATTEMPTS_MAX: Final = 5

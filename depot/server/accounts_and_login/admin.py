@@ -11,7 +11,7 @@ import msgspec
 from depot.server import access, admin_messages, tokens
 from depot.server.accounts_and_login import accounts, passwords, role_rules, role_table
 from depot.server.accounts_and_login.role_rules import RoleRule
-from depot.server.admin_messages import AdminRequest, Reply
+from depot.server.admin_messages import AdminRequest
 from depot.server.store import Store, now_us
 from steadlib.errors import UsageError
 
@@ -29,7 +29,7 @@ def parse_request(value: object) -> AdminRequest[msgspec.Struct]:
     return request
 
 
-async def execute_request(store: Store, request: AdminRequest[Reply]) -> Reply:
+async def execute_request[Reply](store: Store, request: AdminRequest[Reply]) -> Reply:
     reply: msgspec.Struct
     match cast("admin_messages.KnownRequest", request):
         case admin_messages.CreateToken(account, scopes, expires_s):

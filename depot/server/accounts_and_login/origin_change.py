@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from depot.server.access import Role, Scope, StoredToken, Verb
 from depot.server.database.sqlite_writer import SqliteWriter
 from depot.server.request import RequestContext
 
-T = TypeVar("T")
 
-
-async def authorize_and_write(
+async def authorize_and_write[T](
     context: RequestContext, at_least: Role, change: Callable[[SqliteWriter, StoredToken], T]
 ) -> T:
     """Authorize and run a write to the origin named in the URL path.

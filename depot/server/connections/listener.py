@@ -11,7 +11,7 @@ import asyncio
 import errno
 import socket
 from collections.abc import Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from steadlib.errors import UnavailableError
 from steadlib.server.sockets import create_listening_socket
@@ -21,7 +21,7 @@ BIND_ATTEMPTS: Final = 16  # The number of attempts to find a port that is free 
 _UNSUPPORTED_FAMILY_ERRNOS: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 # An address family and a socket address, as returned by `getaddrinfo`.
-BindAddress: TypeAlias = tuple[socket.AddressFamily, tuple[Any, ...]]
+type BindAddress = tuple[socket.AddressFamily, tuple[Any, ...]]
 
 
 async def listen(host: str, port: int) -> list[socket.socket]:

@@ -19,7 +19,7 @@ import json
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -44,13 +44,11 @@ from depot.server.database.catalog import (
 from depot.server.database.schema import ROLES_SUBQUERY, VALID_INVITATIONS_SUBQUERY
 from hart.ident import Ident
 
-T = TypeVar("T")
-
 # Appended to a prefix, this sorts after every string that starts with the prefix.
 _MAX_CHARACTER: Final = "\U0010ffff"
 
 # An SQL condition that starts with ` AND` and hides packages, and the condition's parameters.
-VisibilityFilter: TypeAlias = tuple[str, tuple[int | str, ...]]
+type VisibilityFilter = tuple[str, tuple[int | str, ...]]
 _NO_FILTER: Final[VisibilityFilter] = ("", ())
 _AND_PUBLIC: Final = " AND p.visibility = 'public'"
 # Public packages, and all packages of the origins that the account belongs to. The caller uses
@@ -703,7 +701,7 @@ def _parse_list(text: str) -> tuple[Any, ...]:
     return tuple(json.loads(text))
 
 
-def _build_record(record_type: type[T], values: Mapping[str, object]) -> T:
+def _build_record[T](record_type: type[T], values: Mapping[str, object]) -> T:
     """Build a dataclass instance from the columns named after its fields."""
     # Reading `__dataclass_fields__` is faster than calling `dataclasses.fields`.
     return record_type(**{name: values[name] for name in record_type.__dataclass_fields__})  # type: ignore[attr-defined]

@@ -17,11 +17,9 @@ Changing the order in `hart.version` requires a new schema version that recomput
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from hart.version import version_key
 
-Nested: TypeAlias = "bool | int | str | tuple[Nested, ...]"
+type Nested = "bool | int | str | tuple[Nested, ...]"
 
 
 def encode_version(version: str) -> bytes:

@@ -13,7 +13,7 @@ unyanking, requires the full number of approvals again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from aiohttp import web
 from msgspec import Struct
@@ -259,7 +259,7 @@ def read_signed_results(files: AttestationFiles, keys: Trust, package: Package) 
 
 # HTTP handlers.
 
-ApproveFunction: TypeAlias = Callable[
+type ApproveFunction = Callable[
     [SqliteWriter, Channel, Collection[Package]], Mapping[Ident, UnmetRequirements]
 ]
 

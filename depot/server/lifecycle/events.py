@@ -53,7 +53,7 @@ def parse_day_us(text: str, name: str, *, offset_days: int = 0) -> int:
             year, month, day = map(int, match.groups())
             midnight = datetime(year, month, day, tzinfo=UTC) + timedelta(days=offset_days)
             return int(midnight.timestamp()) * 1_000_000
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     raise UsageError(f"query parameter `{name}`", "is not a date such as 2026-01-31")
 

@@ -256,7 +256,7 @@ async def submit_report(context: RequestContext) -> web.Response:
     async with context.read_large_body(REPORT_MAX_BYTES) as data:
         try:
             report = parse(context.path_parameter("member"), json.loads(data))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise UsageError("this report", "is not JSON") from None
     ignored = await context.write(
         partial(store_report, report=report, account_id=token.account_id), token

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
@@ -45,7 +45,6 @@ from hart.target import Target
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.limits import COPY_CHUNK_SIZE
 
-T = TypeVar("T")
 MIRROR_ACCOUNT: Final = UPSTREAM_ACCOUNT
 # The minimum interval between upstream lookups of the same item, even after a failure.
 RECHECK_INTERVAL_S: Final = 10.0
@@ -184,7 +183,7 @@ class Upstream:
             )
         return self._account
 
-    async def _write(self, change: Callable[[SqliteWriter], T]) -> T:
+    async def _write[T](self, change: Callable[[SqliteWriter], T]) -> T:
         return await self._store.write(change, by=await self._get_owner())
 
     async def _sync_origin(self, origin: str) -> bool:

@@ -331,7 +331,7 @@ async def _fetch_body(client: HttpClient, method: str, url: str, **options: Any)
 def _build_provider_error(subject: str, status: int, raw: bytes) -> UnavailableError:
     try:
         error_code = str(json.loads(raw).get("error", ""))[:100]
-    except (ValueError, RecursionError, AttributeError):
+    except ValueError, RecursionError, AttributeError:
         error_code = ""
     cause = f"returned HTTP {status} {error_code!a}"
     if status == 401 or error_code in ("invalid_client", "unauthorized_client"):
@@ -346,7 +346,7 @@ def _build_provider_error(subject: str, status: int, raw: bytes) -> UnavailableE
 def _parse_object(raw: bytes, url: str) -> Mapping[str, object]:
     try:
         value = json.loads(raw)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         value = None
     if not isinstance(value, dict):
         raise UnavailableError(

@@ -286,7 +286,7 @@ def translate_disk_errors(path: Path, *, syncing: bool = False) -> Iterator[None
     """
     try:
         yield
-    except (FileNotFoundError, FileExistsError):
+    except FileNotFoundError, FileExistsError:
         raise
     except OSError as error:
         if is_out_of_space(error):

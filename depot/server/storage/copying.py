@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 
@@ -48,7 +48,7 @@ _ATTESTED_QUERY: Final = """
     WHERE p.ident IN (SELECT subject FROM audit WHERE action = 'package.evidence')
 """
 # Called with the number of bytes copied and the total number of bytes.
-Progress: TypeAlias = Callable[[int, int], object]
+type Progress = Callable[[int, int], object]
 
 
 class DepotData(Struct, frozen=True):

@@ -15,7 +15,7 @@ import os
 import re
 from collections.abc import Callable
 from threading import Lock
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import unquote
 
 import psycopg
@@ -25,7 +25,6 @@ from steadlib.clouds.cloud import open_cloud
 from steadlib.clouds.registry import Feature
 from steadlib.errors import SteadError, UsageError
 
-Connection = TypeVar("Connection")
 PREFIX: Final = f"{AWS_SECRET}:"
 
 
@@ -56,7 +55,7 @@ class DatabasePassword:
         self._value = ""
         self._lock = Lock()
 
-    def connect(
+    def connect[Connection](
         self, connect: Callable[[dict[str, object]], Connection], options: dict[str, object]
     ) -> Connection:
         """Open a connection, retrying once if the password has been rotated."""
@@ -90,7 +89,7 @@ class DatabasePassword:
                 raise psycopg.OperationalError(
                     f"the password in {PREFIX}{name} cannot be read: {error.cause}"
                 ) from error
-            except (KeyError, TypeError, ValueError):
+            except KeyError, TypeError, ValueError:
                 raise psycopg.OperationalError(
                     f"{PREFIX}{name} is not a JSON object with a password"
                 ) from None

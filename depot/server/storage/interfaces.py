@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import BinaryIO, Protocol, TypeAlias, TypeVar
+from typing import BinaryIO, Protocol
 
 from depot.server.database.catalog import ChannelPackage
 from depot.server.database.sqlite_reader import SqliteReader
@@ -17,9 +17,8 @@ from depot.server.storage.blobs import BlobInfo, StagedFile
 from depot.server.storage.health import StorageHealth
 from hart.evidence.bundle import SUFFIX
 
-T = TypeVar("T")
 # An argument of None means that any channel may have changed.
-Notify: TypeAlias = Callable[[Iterable[ChannelPackage] | None], None]
+type Notify = Callable[[Iterable[ChannelPackage] | None], None]
 
 
 def get_attestation_path(checksum: str) -> str:
@@ -40,19 +39,19 @@ class Catalog(Protocol):
         """Whether other servers can use the same catalog."""
         ...
 
-    async def read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query function in a read transaction."""
         ...
 
-    async def read_inline(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read_inline[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a small index lookup like `read`, avoiding a worker thread if possible."""
         ...
 
-    async def write(self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
+    async def write[T](self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
         """Run a write transaction, attributed to the account `by` at the time `at_us`."""
         ...
 
-    def read_blocking(self, query: Callable[[SqliteReader], T]) -> T:
+    def read_blocking[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query like `read`, but in the calling thread."""
         ...
 

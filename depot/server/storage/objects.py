@@ -177,7 +177,7 @@ class ObjectBlobs:
             )
         local_file.seek(0)
 
-    async def stream(self, checksum: str, byte_range: range) -> AsyncGenerator[bytes, None]:
+    async def stream(self, checksum: str, byte_range: range) -> AsyncGenerator[bytes]:
         """Yield a byte range of a blob in blocks."""
         with self._translate_errors(checksum, self.read_health):
             response = await obstore.get_async(

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
@@ -40,8 +40,6 @@ from depot.server.storage.interfaces import Notify
 from depot.server.storage.postgres_connection import PostgresConnection
 from depot.server.storage.postgres_errors import STANDBY, is_conflict, translate_error
 from steadlib.errors import StorageError, UnavailableError, UsageError
-
-T = TypeVar("T")
 
 # The number of reader threads, each with its own connection. They mostly wait on I/O.
 READER_THREADS: Final = 7
@@ -80,7 +78,7 @@ class PostgresCatalog:
             READER_THREADS, thread_name_prefix="catalog-reader"
         )
 
-    async def read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query function in one transaction in a worker thread.
 
         The function is called again if the connection is lost.
@@ -89,7 +87,7 @@ class PostgresCatalog:
             self._read_executor, self._read, query, BEGIN_READ
         )
 
-    async def read_inline(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read_inline[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a small index lookup without a transaction.
 
         `query` may be called several times.
@@ -99,7 +97,7 @@ class PostgresCatalog:
             self._read_executor, self._read, query, no_transaction
         )
 
-    async def write(self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
+    async def write[T](self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
         """Run a write function for an account, and commit it with its audit entries.
 
         The function may be called more than once if the transaction is retried.
@@ -108,7 +106,7 @@ class PostgresCatalog:
             self._write_executor, self._write, change, by, at_us
         )
 
-    def read_blocking(self, query: Callable[[SqliteReader], T]) -> T:
+    def read_blocking[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query like `read`, but in the calling thread."""
         return self._read(query, BEGIN_READ)
 
@@ -248,7 +246,7 @@ class PostgresCatalog:
             self._connections.add(connection)
         return connection
 
-    def _read(self, query: Callable[[SqliteReader], T], begin_statement: str) -> T:
+    def _read[T](self, query: Callable[[SqliteReader], T], begin_statement: str) -> T:
         """Run a query in the transaction that `begin_statement` starts, if one is given."""
 
         def attempt() -> T:
@@ -262,7 +260,7 @@ class PostgresCatalog:
 
         return self._run_with_retries(attempt)
 
-    def _write(self, transaction: Callable[[SqliteWriter], T], by: str, at_us: int) -> T:
+    def _write[T](self, transaction: Callable[[SqliteWriter], T], by: str, at_us: int) -> T:
         """Run a write transaction, and never commit it twice.
 
         If the connection is lost during COMMIT, keep reconnecting until the audit trail shows
@@ -310,7 +308,7 @@ class PostgresCatalog:
         audit_hash: bytes = connection.execute(query, (NOTIFY_CHANNEL, payload)).fetchone()["hash"]
         return audit_hash
 
-    def _run_with_retries(self, attempt: Callable[[], T]) -> T:
+    def _run_with_retries[T](self, attempt: Callable[[], T]) -> T:
         """Call `attempt`, retrying after a lost connection, a failover or a conflict."""
         with self._translate_errors():
             for _ in range(MAX_ATTEMPTS - 1):

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote
 
 from depot.server.database import schema
@@ -42,7 +42,6 @@ CATALOG_READERS: Final = 4
 CATALOG_CHECKPOINT_PAGES: Final = 1000
 # The lock timeout. Only another program, such as a backup tool, can be holding the lock.
 CATALOG_LOCK_TIMEOUT_S: Final = 5.0
-T = TypeVar("T")
 
 # How long a client should wait before retrying. A backup holds the lock for less time.
 BUSY_RETRY_AFTER_S: Final = 5
@@ -83,7 +82,7 @@ class SqliteCatalog:
             CATALOG_READERS, thread_name_prefix="catalog-reader"
         )
 
-    async def read(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query function in one transaction in a worker thread.
 
         The function may block, and must not use the event loop.
@@ -92,7 +91,7 @@ class SqliteCatalog:
             self._read_executor, self._read, query
         )
 
-    async def read_inline(self, query: Callable[[SqliteReader], T]) -> T:
+    async def read_inline[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a small index lookup directly in the event loop's thread."""
         try:
             return self._read(query, lock_timeout_s=0)
@@ -100,7 +99,7 @@ class SqliteCatalog:
             # Another program has locked the catalog, so wait for it in a worker thread.
             return await self.read(query)
 
-    async def write(self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
+    async def write[T](self, change: Callable[[SqliteWriter], T], *, by: str, at_us: int) -> T:
         """Run a write function for an account in the writer thread.
 
         The changes are committed together with their audit entries.
@@ -109,7 +108,7 @@ class SqliteCatalog:
             self._write_executor, self._write, change, by, at_us
         )
 
-    def read_blocking(self, query: Callable[[SqliteReader], T]) -> T:
+    def read_blocking[T](self, query: Callable[[SqliteReader], T]) -> T:
         """Run a query like `read`, but in the calling thread."""
         return self._read(query)
 
@@ -220,7 +219,7 @@ class SqliteCatalog:
             connection.execute(f"PRAGMA {pragma}")
         return connection
 
-    def _read(
+    def _read[T](
         self, query: Callable[[SqliteReader], T], lock_timeout_s: float = CATALOG_LOCK_TIMEOUT_S
     ) -> T:
         with self._translate_errors():
@@ -234,7 +233,7 @@ class SqliteCatalog:
             finally:
                 connection.execute("ROLLBACK")
 
-    def _write(self, change: Callable[[SqliteWriter], T], by: str, at_us: int) -> T:
+    def _write[T](self, change: Callable[[SqliteWriter], T], by: str, at_us: int) -> T:
         self.check_writable()
         connection: sqlite3.Connection | None = getattr(self._thread_local, "writer", None)
         assert connection is not None, "opened for reading only"
@@ -269,7 +268,7 @@ class SqliteCatalog:
         """Translate sqlite3 errors to Stead errors, and record any disk failure."""
         try:
             yield
-        except (sqlite3.IntegrityError, sqlite3.ProgrammingError):
+        except sqlite3.IntegrityError, sqlite3.ProgrammingError:
             raise
         except sqlite3.Error as error:
             raise self._convert_error(error) from error

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import lru_cache
 from io import BufferedReader
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlsplit
 
 from aiohttp import web
@@ -39,7 +39,7 @@ from steadlib.web.browser_scheme import get_browser_scheme
 if TYPE_CHECKING:
     from steadlib.web.pages import Pages
 
-PageHandler: TypeAlias = Callable[[RequestContext], Awaitable[web.StreamResponse]]
+type PageHandler = Callable[[RequestContext], Awaitable[web.StreamResponse]]
 RECENT_PACKAGES_SHOWN: Final = 12  # The number of packages on the home page.
 KEYS_SHOWN: Final = 10  # The number of signing keys shown for an origin.
 FILES_PER_PAGE: Final = 200  # The number of a release's files shown per page.

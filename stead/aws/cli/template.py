@@ -518,7 +518,8 @@ def build_fleet(
     operators_file = options.pop("operators_file")
     role_options = options.pop("service_roles")
     # Click passes None if --token is omitted, but Fleet expects a string.
-    fleet = Fleet(**options | {"depot_token": options["depot_token"] or ""})
+    options["depot_token"] = options["depot_token"] or ""
+    fleet = Fleet(**options)
     source = host_file.name if host_file is not None else ""
     document = loads(file_text, thing=f"--file {source}", limit=HOST_FILE_MAX)
     if is_fleet_file(document):

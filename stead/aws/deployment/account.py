@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from stead.aws.fleet_roles import get_account
 from stead.fleet.fleet_file import FleetFile
@@ -21,7 +21,6 @@ from steadlib.clouds.aws.errors import (
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UsageError
 from steadlib.recovery import THROTTLING_CODES
 
-T = TypeVar("T")
 # Short operations end soon, and long ones must not use up the account's request rate.
 FIRST_POLL_S, LONGEST_POLL_S = 0.25, 5.0
 LOGIN_ADVICE: Final = "log in to AWS, as with aws sso login or AWS_PROFILE, and repeat the command"
@@ -104,7 +103,7 @@ class Account:
             self._runner.run(self._aws.close())
             self._runner.close()
 
-    def run(self, work: Callable[[Aws], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, work: Callable[[Aws], Coroutine[Any, Any, T]]) -> T:
         with self._lock, advise_caller():
             return self._runner.run(work(self._aws))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from stead.aws.template.elements import IamScope, Resource, Statement, Value, ref, resource
 from stead.aws.template.fleet import PARAMETER_PREFIX, RING_TAG, S3_WHEEL, Fleet
@@ -17,7 +17,7 @@ from stead.aws.template.service_roles import list_service_role_arns
 from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES
 
 # Maps each feature to its actions, and each action to the reason it is needed.
-Permissions: TypeAlias = Mapping[str, Mapping[str, str]]
+type Permissions = Mapping[str, Mapping[str, str]]
 # Read-only actions, such as `ec2:DescribeInstances`.
 READ_ACTIONS: Final = re.compile(
     r"(ec2|autoscaling|elasticloadbalancing|cloudwatch|servicediscovery):(Describe|List|Get)\w+|route53:GetChange"

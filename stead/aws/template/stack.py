@@ -6,7 +6,6 @@ The same options always produce the same template.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from stead.aws.template import depot_storage
 from stead.aws.template.archive import build_archive_statements
@@ -30,8 +29,6 @@ from stead.aws.template.roles import (
 )
 from stead.aws.template.service_roles import build_service_role_outputs, build_service_roles
 from stead.aws.template.volumes import build_role_volumes
-
-T = TypeVar("T")
 
 
 def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
@@ -63,7 +60,7 @@ def build_fleet_template(fleet: Fleet, permissions: Permissions) -> Template:
     }
 
 
-def merge_groups(fleet: Fleet, build: Callable[[Fleet], Mapping[str, T]]) -> dict[str, T]:
+def merge_groups[T](fleet: Fleet, build: Callable[[Fleet], Mapping[str, T]]) -> dict[str, T]:
     """Return the elements of all Auto Scaling groups. Shared ones have the same name in each."""
     return {name: value for group in fleet.list_groups() for name, value in build(group).items()}
 

@@ -29,7 +29,7 @@ from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors, write_atomic
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -46,10 +46,10 @@ class ProjectRing(Ring):
         super().__init__(None)
         self._hosts = hosts
 
-    def send(self, request: Request[Reply], *, shown: bool = True) -> Reply:
+    def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
         return self._hosts.data_host.send(request)
 
-    def send_to(self, member_id: str, request: Request[Reply]) -> Reply:
+    def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
         (host,) = (host for host in self._hosts.configured if host.member_id == member_id)
         return host.send(request)
 

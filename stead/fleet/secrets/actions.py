@@ -11,7 +11,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
@@ -111,10 +110,9 @@ class StopAlerts(Action, frozen=True, kw_only=True):
 
 FollowUp = StoreValue | AddRoleKeys | AllowInstances | WriteRules
 Removal = RemoveHosts | RemoveInstances | DeleteRules | StopAlerts
-Kind_co = TypeVar("Kind_co", bound=Action, covariant=True)
 
 
-class Planned(Struct, Generic[Kind_co], frozen=True, kw_only=True):
+class Planned[Kind_co: Action](Struct, frozen=True, kw_only=True):
     """The result of one part of the planner."""
 
     actions: tuple[Kind_co, ...] = ()
@@ -123,7 +121,7 @@ class Planned(Struct, Generic[Kind_co], frozen=True, kw_only=True):
     drift: tuple[str, ...] = ()  # The differences that no step resolves.
 
 
-def combine(parts: Iterable[Planned[Kind_co]]) -> Planned[Kind_co]:
+def combine[Kind_co: Action](parts: Iterable[Planned[Kind_co]]) -> Planned[Kind_co]:
     results = list(parts)
     return Planned(
         actions=tuple(action for result in results for action in result.actions),

@@ -34,7 +34,7 @@ def is_current(data: bytes, name: x509.IPAddress, now: float) -> bool:
     try:
         certificate = x509.load_pem_x509_certificate(data)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return False
     renew_at = certificate.not_valid_after_utc.timestamp() - RENEWAL_MARGIN_S
     return name in names and certificate.not_valid_before_utc.timestamp() <= now < renew_at

@@ -44,7 +44,6 @@ from stead.hosts.replies import Artifact, PackageUpdate
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import make_dirs, open_atomic, translate_os_errors
 from steadlib.messages import from_plain
-from supervisor.base.control.messages import Reply
 
 PYTHON_MODULE_COMMAND: Final = (sys.executable, "-P", "-m")
 STDERR_LINES_KEPT: Final = 5  # The number of final lines that are kept for an error message.
@@ -91,7 +90,7 @@ def run_streaming(
     return child.returncode, [line.strip() for line in lines]
 
 
-def run_worker(
+def run_worker[Reply](
     channel: Channel,
     worker: str,
     request: Operation[Reply],

@@ -10,7 +10,7 @@ from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
 from steadlib.wire import encode
 from supervisor.base.control import client
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.base.control.not_running import add_diagnosis
 from supervisor.base.control.signed import send_signed
 from supervisor.cli.options import delegate_signing, get_login_name, sign_locally
@@ -30,7 +30,7 @@ def forward(request: Forward, channel: Channel) -> object:
     return exchange(fields, channel.say, request.starts_s, send_part)
 
 
-def send(request: Request[Reply], *, starts_s: float = 0) -> Reply:
+def send[Reply](request: Request[Reply], *, starts_s: float = 0) -> Reply:
     """Send a request, waiting up to `starts_s` seconds for the supervisor to start."""
     return request.read_reply(exchange(to_plain(request), client.ignore, starts_s))
 

@@ -269,7 +269,7 @@ def has_vanished(path: str) -> bool:
     """Return whether a path no longer exists, as opposed to being inaccessible."""
     try:
         os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         # restic replaces the bytes of a name that are not UTF-8, so such a path cannot be found.
         return "\N{REPLACEMENT CHARACTER}" not in path
     except OSError:

@@ -162,7 +162,7 @@ def read_catalog(repository: Path) -> list[ListedBackup]:
     path = repository / CATALOG_FILE
     try:
         rows = from_plain(json.loads(path.read_bytes()), list[ListedBackup], thing=str(path))
-    except (FileNotFoundError, ValueError, FormatError):
+    except FileNotFoundError, ValueError, FormatError:
         rows = []
     backup_ids = list_backup_ids(repository)
     unknown_ids = sorted(set(backup_ids) - {row.stored_id or row.id for row in rows})

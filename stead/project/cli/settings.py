@@ -199,7 +199,7 @@ def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts
     checkout = project_directory.find_project(environment, local_command=local_command)
     try:
         hosts = connect_hosts(environment)
-    except (NotFoundError, UnavailableError):
+    except NotFoundError, UnavailableError:
         if not (has_values and set_up()):
             raise
     else:
@@ -384,7 +384,7 @@ def apply_changes(
                 wait_s=settings.compute_rollout_timeout_s(hosts),
             )
             host.send(request, told=on_progress)
-    except (InputError, ServiceError):
+    except InputError, ServiceError:
         # Delete the secrets that were just stored, unless the configuration refers to them.
         stored = set(new_secret_names.values()) & host.list_secrets(group).keys()
         referenced = variables.list_referenced_secrets(settings.read_applied_config(host, group))

@@ -99,5 +99,5 @@ def read_hosts(text: str, environment: str) -> tuple[Login, ...]:
     """
     try:
         return project_file.parse(project_file.with_default_name(text, "app"), environment).hosts
-    except (InputError, NotFoundError):
+    except InputError, NotFoundError:
         return ()

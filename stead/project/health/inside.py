@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,7 +22,6 @@ from supervisor.features.projects.messages import CheckProject, GetProjectProble
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.verdict import Level
 
-T = TypeVar("T")
 PROBE_TIMEOUT_S: Final = 10.0
 PROBE_ATTEMPTS: Final = 2
 SUSPICION_WAIT_S: Final = 8.0  # The ring suspects a lost host within this time.
@@ -149,7 +148,7 @@ def list_outdated_proxies(hosts: Hosts) -> list[str]:
     return [host.label for host in hosts.configured if host not in current]
 
 
-def _ask_upgraded_hosts(hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
+def _ask_upgraded_hosts[T](hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
     """Return the responses of all hosts, skipping those that are too old for the request."""
     upgraded = [host for host in hosts.configured if host.supports_project_health]
     return [item for items in map_concurrently(upgraded, ask) for item in items]

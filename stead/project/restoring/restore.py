@@ -214,7 +214,7 @@ class Search:
         )
         try:
             other = choice.choose(self.sources.available, self._goal)
-        except (NotFoundError, ConflictError):
+        except NotFoundError, ConflictError:
             raise error from None
         lacks_moment = other.log is None and self._goal.at not in (None, restore_time.LATEST)
         loss_s = choice.measure_loss(self._best, other)

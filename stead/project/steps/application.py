@@ -439,7 +439,7 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
                 host.say(f"applying the settings in stead.toml to {service}")
                 changed.append((host, current, desired))
                 load(host, current, desired)
-    except (InputError, ServiceError):
+    except InputError, ServiceError:
         for host, previous, failed in reversed(changed):
             # Report the original error rather than a failure to revert.
             with suppress(InputError, ServiceError):

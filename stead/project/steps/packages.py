@@ -204,7 +204,7 @@ def send_patch(
     try:
         with patch.open("wb") as sink:
             base = source.call(ReadPatch(artifact.path, bases), sink=sink.write)
-    except (FormatError, TrustError):  # The old archive is damaged or in Habitat's format.
+    except FormatError, TrustError:  # The old archive is damaged or in Habitat's format.
         return []
     size = patch.stat().st_size
 
@@ -215,7 +215,7 @@ def send_patch(
         host.call(operations.MarkSent([file.name]))
         try:
             upload(host, WritePatched(f"{PACKAGES_DIR}/{file.name}", base), patch)
-        except (FormatError, TrustError):
+        except FormatError, TrustError:
             host.say("the changes do not reproduce the package, so it is sent in full")
             return False
         return True

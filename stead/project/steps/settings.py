@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from getpass import getpass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
 from stead.hosts.ring import encode_config, wait_for_replication
@@ -31,7 +31,6 @@ from supervisor.model.messages.config import (
 )
 from supervisor.model.secrets.restrictions import is_restricted
 
-T = TypeVar("T")
 # This timeout is generous because a rollout enforces its own deadlines.
 ROLLOUT_TIMEOUT_S: Final = 3600
 
@@ -176,7 +175,7 @@ def share_webhook_secrets(hosts: Hosts) -> None:
         share_secrets(hosts, message.SECRETS_GROUP)
 
 
-def start_and_supply_missing_values(hosts: Hosts, host: Host, start: Callable[[], T]) -> T:
+def start_and_supply_missing_values[T](hosts: Hosts, host: Host, start: Callable[[], T]) -> T:
     """Call `start` and return its result, retrying once if required settings are missing.
 
     Secrets that only the application itself uses get random values. The user is prompted for all

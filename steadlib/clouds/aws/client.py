@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -43,7 +43,6 @@ AWS_CONNECT_S: Final = 5.0
 MAX_ATTEMPTS: Final = 5
 # The credentials of an assumed role are renewed this long before they expire.
 ROLE_RENEWAL_MARGIN_S: Final = 300.0
-Result = TypeVar("Result")
 CREDENTIALS_HINT: Final = (
     "attach an IAM role to the instance, or set AWS_PROFILE or AWS_ACCESS_KEY_ID"
 )
@@ -377,7 +376,7 @@ def get_target_from_arn(name: str) -> CallTarget:
     return DEFAULT_TARGET
 
 
-def with_aws(work: Callable[[Aws], Awaitable[Result]]) -> Result:
+def with_aws[Result](work: Callable[[Aws], Awaitable[Result]]) -> Result:
     """Run `work` with a temporary AWS client in a new event loop, and return its result."""
 
     async def main() -> Result:

@@ -75,7 +75,7 @@ def read_identity(text: str) -> InstanceIdentity:
             address=str(document.get("privateIp") or ""),
             started=str(document.get("pendingTime") or ""),
         )
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         # The document may come from an untrusted source.
         raise FormatError(
             "instance identity document",

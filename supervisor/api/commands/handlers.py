@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar, get_type_hints
+from typing import Any, Final, get_type_hints
 
 from msgspec.structs import fields
 
@@ -11,7 +11,6 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import Request
 
 HandlerFunction = Callable[[Host, Any, ProgressCallback], Awaitable[object]]
-F = TypeVar("F", bound=HandlerFunction)
 
 
 @dataclass(frozen=True)
@@ -29,7 +28,9 @@ class Handler:
 HANDLERS: Final[dict[str, list[Handler]]] = {}
 
 
-def handler(*, quotes_services: bool = False, allows_empty_group: bool = False) -> Callable[[F], F]:
+def handler[F: HandlerFunction](
+    *, quotes_services: bool = False, allows_empty_group: bool = False
+) -> Callable[[F], F]:
     """Register a function as the handler for the type of its `request` parameter.
 
     Set `quotes_services` if the reply quotes text from services in which configuration values are

@@ -84,7 +84,7 @@ async def reserve_turns(host: Host, request: ReserveTurns, say: ProgressCallback
     departure = Departure(host.leases, Absence.REBOOT)
     try:
         await _await_departure(host, departure, request.wait_s, say)
-    except (ConflictError, asyncio.CancelledError):  # The client may have gone.
+    except ConflictError, asyncio.CancelledError:  # The client may have gone.
         departure.cancel()
         raise
 

@@ -43,7 +43,7 @@ from steadlib.limits import CONTROL_FRAME_MAX, CONTROL_REPLY_MAX
 from steadlib.local_socket import decode_error, get_base_error_name, open_connection
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map, encode
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.base.control.progress import decode_progress
 
 KEEPALIVE_S = 5.0  # The keepalive interval. The client gives up after six intervals of silence.
@@ -129,7 +129,7 @@ def send_raw(
         raise DeniedError(
             str(path), "belongs to another user", next="run as the supervisor's user, or as root"
         ) from None
-    except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
+    except FileNotFoundError, ConnectionRefusedError, NotADirectoryError:
         raise _build_not_running_error(path) from None
     except TimeoutError:
         raise UnavailableError(
@@ -141,7 +141,7 @@ def send_raw(
                 "its parent process (the holder) starts a new supervisor"
             ),
         ) from None
-    except (ConnectionError, EOFError):
+    except ConnectionError, EOFError:
         raise UnavailableError(
             str(path),
             "the supervisor closed the connection",
@@ -150,7 +150,7 @@ def send_raw(
         ) from None
 
 
-def send(path: str | Path, request: Request[Reply]) -> Reply:
+def send[Reply](path: str | Path, request: Request[Reply]) -> Reply:
     """Send a request to a control socket and return its reply. Progress is ignored."""
     return request.read_reply(send_raw(path, to_plain(request), ignore))
 

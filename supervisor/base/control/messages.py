@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args, get_origin
+from types import get_original_bases
+from typing import Annotated, ClassVar, get_args, get_origin
 
 from msgspec import Meta, Struct
 
 from steadlib.limits import RING_GENERATION_MAX
 from steadlib.messages import from_plain
 
-Reply = TypeVar("Reply")
 DURATION_MAX_S = 10_000_000  # Almost four months.
 Duration = Annotated[float, Meta(ge=0, le=DURATION_MAX_S)]  # In seconds.
 Revision = Annotated[int, Meta(ge=0, le=RING_GENERATION_MAX)]
@@ -28,7 +28,7 @@ class OperatorRole(StrEnum):
         return roles.index(self) >= roles.index(required)
 
 
-class Request(Struct, Generic[Reply], tag_field="command", omit_defaults=True, kw_only=True):
+class Request[Reply](Struct, tag_field="command", omit_defaults=True, kw_only=True):
     """A command for a supervisor. The type argument is its reply, and the tag is its wire name.
 
     A request without a `required_role` is accepted only from the supervisor's own host.
@@ -58,13 +58,12 @@ class Request(Struct, Generic[Reply], tag_field="command", omit_defaults=True, k
     def read_reply(cls, value: object) -> Reply:
         """Validate the result that a supervisor has returned for this kind of request."""
         # The reply type is the argument of the generic base class, as in `Request[Reply]`.
-        # `types.get_original_bases` requires Python 3.12.
-        bases: Any = cls.__orig_bases__  # type: ignore[attr-defined]
+        bases = get_original_bases(cls)
         reply_type: type[Reply] = next(get_args(base)[0] for base in bases if get_origin(base))
         return from_plain(value, reply_type, thing=f"the reply to `{cls.command_name()}`")
 
 
-class GroupRequest(Request[Reply], kw_only=True):
+class GroupRequest[Reply](Request[Reply], kw_only=True):
     """A request about one service group, which may be given by the name of its service."""
 
     group: str

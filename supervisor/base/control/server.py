@@ -68,7 +68,7 @@ class ControlServer:
         writer.transport.set_write_buffer_limits(high=0)
         try:
             await self._handle_request(reader, writer)
-        except (ConnectionError, TimeoutError, asyncio.IncompleteReadError, SteadError):
+        except ConnectionError, TimeoutError, asyncio.IncompleteReadError, SteadError:
             # The client disconnected, stopped reading or sent invalid data. Close only this
             # connection.
             pass

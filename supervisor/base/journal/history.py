@@ -80,7 +80,7 @@ def parse(lines: Iterable[bytes], *, restore: bool = True) -> tuple[list[Journal
             continue
         try:
             record = json.loads(line)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             invalid_count += 1
             continue
         if not isinstance(record, dict):

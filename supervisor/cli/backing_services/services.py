@@ -114,7 +114,7 @@ def load_dependency(root: str | None, need: Need, depot_options: LoadOptions) ->
     request = LoadService(ident=need.ident, options=options, wait_s=READY_TIMEOUT_S)
     try:
         send(root, request)
-    except (NotFoundError, UnavailableError):
+    except NotFoundError, UnavailableError:
         if need.installed or get_remote_host():
             raise
         build_package(root, need.ident)

@@ -36,7 +36,7 @@ from steadlib.errors import (
     UsageError,
 )
 from steadlib.messages import from_plain, to_plain
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.cli.fleet.parallel import CommandResult, capture_stdout, run_in_threads
 from supervisor.cli.rings.ring import complete_member_list
 from supervisor.cli.services.svc_status import FailedName, show_status
@@ -219,7 +219,7 @@ def find_root_option(args: list[str]) -> str | None:
     return None
 
 
-def query(root: str | None, request: Request[Reply]) -> Reply:
+def query[Reply](root: str | None, request: Request[Reply]) -> Reply:
     """Send a request to the supervisor that the CLI is connected to."""
     path = Settings(root=Root.choose(root, os.environ)).control_socket
     return request.read_reply(

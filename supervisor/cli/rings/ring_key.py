@@ -103,7 +103,7 @@ def export(ring: str, root: str | None, cache_key_path: str | None) -> None:
     except NotFoundError:
         try:
             key = cache.load(KeyName.parse(ring), KeyKind.RING)
-        except (FormatError, NotFoundError):
+        except FormatError, NotFoundError:
             raise NotFoundError(
                 f"key of ring {ring}",
                 f"is not in {cache.path}",
@@ -178,7 +178,7 @@ def fetch_running_keys(root: str | None) -> RingKeyList | None:
     """Return the running ring's keys, or None if there is no supervisor or no ring key."""
     try:
         reply = send(root, ListRingKeys())
-    except (UnavailableError, NotFoundError):
+    except UnavailableError, NotFoundError:
         # An older supervisor that lacks this command responds with NotFoundError.
         return None
     return reply if reply.ring else None

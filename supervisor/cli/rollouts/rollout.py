@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -55,7 +56,6 @@ HIDDEN_FIELDS = (
     "desired_release",
     "is_manual_rollback",
 )
-Status = TypeVar("Status", RolloutStatus, RolloutSummary)
 message_option = click.option(
     "-m",
     "--message",
@@ -135,7 +135,7 @@ def status(group: str | None, root: str | None, watch: bool, as_json: bool) -> N
     )
 
 
-def with_result_label(rollout: Status) -> Status:
+def with_result_label[Status: (RolloutStatus, RolloutSummary)](rollout: Status) -> Status:
     return replace(rollout, result=RESULT_LABELS.get(rollout.result, rollout.result))
 
 
@@ -277,7 +277,7 @@ def start(
     )
 
 
-def rollout_options(function: declare.F) -> declare.F:
+def rollout_options[F: Callable[..., Any]](function: F) -> F:
     """Add the parameters of a command that controls the rollout of one group."""
     return json_option(message_option(root_option(click.argument("group")(function))))
 

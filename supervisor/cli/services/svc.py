@@ -206,7 +206,7 @@ def load_service(
     )
 
 
-def state_options(function: declare.F) -> declare.F:
+def state_options[F: Callable[..., Any]](function: F) -> F:
     """Add the parameters of a command that changes the state of services."""
     return names_argument(root_option(wait_option(no_wait_option(json_option(function)))))
 

@@ -56,7 +56,7 @@ def take(directory: Path, holder: str, now: float) -> Mapping[str, PausedLease]:
             return {}
         path.unlink()
         saved = from_plain(decode(data, thing=str(path)), PausedLeases, thing=str(path))
-    except (SteadError, OSError):
+    except SteadError, OSError:
         return {}  # The electors then abstain, as they do after a reboot.
     if not holder or saved.holder != holder:
         return {}

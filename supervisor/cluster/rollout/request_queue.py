@@ -147,7 +147,7 @@ class RequestQueue:
             self._host.journal.write(
                 "change", request.group.service, message, level="warning", group=str(request.group)
             )
-        except (SteadError, OSError):
+        except SteadError, OSError:
             return  # Disk and ring errors are retried later.
         await self._remove(record, request)
 

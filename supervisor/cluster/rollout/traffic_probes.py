@@ -68,7 +68,7 @@ async def find_page_error(
                 path = f"{target.path or '/'}?{target.query}".removesuffix("?")
     except TimeoutError:
         return f"does not respond within {TIMEOUT_S:g} s"
-    except (aiohttp.ClientError, OSError, ValueError):
+    except aiohttp.ClientError, OSError, ValueError:
         return "does not return a valid response"
     return ""
 
@@ -92,7 +92,7 @@ async def scrape(counter: ErrorCounter) -> str | None:
                 text = (await _read_body(reply, METRICS_SIZE_MAX)).decode(errors="replace")
                 if reply.status == 200 and is_exposition(text):
                     return text
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             pass
         await asyncio.sleep(1)
     return None

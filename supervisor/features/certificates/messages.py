@@ -8,14 +8,7 @@ from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType, field
 
-from supervisor.base.control.messages import (
-    Duration,
-    GroupRequest,
-    OperatorRole,
-    Reply,
-    Request,
-    Revision,
-)
+from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request, Revision
 
 
 class CertificateRow(Struct, kw_only=True):
@@ -53,7 +46,7 @@ class ListCertificates(Request[CertificateList], tag="certificate list"):
     group: str = ""
 
 
-class SealedRequest(GroupRequest[Reply], kw_only=True):
+class SealedRequest[Reply](GroupRequest[Reply], kw_only=True):
     """A request that stores a secret of the group. `key` names it, and `body` is encrypted."""
 
     required_role = OperatorRole.ADMINISTER

@@ -143,7 +143,7 @@ def read_fingerprint(host: HostPort, group: str, name: str) -> str | None:
         # The first certificate's Base64 text follows "-----BEGIN CERTIFICATE-----".
         leaf = documents.parse_stored_certificate(text).chain.split("-----")[2]
         return hashlib.sha256(base64.b64decode(leaf)).hexdigest()
-    except (SteadError, IndexError, ValueError):
+    except SteadError, IndexError, ValueError:
         return None
 
 

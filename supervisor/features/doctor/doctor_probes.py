@@ -205,7 +205,7 @@ def add_cgroups(facts: Facts) -> Facts:
             line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()
         ]
         path_by_controller = {fields[1]: fields[2] for fields in memberships}
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return facts
     v2_mount = next((point for _, point, fs_type, *_ in mounts if fs_type == "cgroup2"), None)
     v1_mounts = (

@@ -235,7 +235,7 @@ class Firewall(BaseFirewall):
                 return False
             if any(item.is_isolated for item in described) and self._scanner.is_outdated():
                 return False
-        except (OSError, SteadError):
+        except OSError, SteadError:
             return False  # The update reports the error.
         return self._table.contains(self._ruleset.version)
 

@@ -86,7 +86,7 @@ def _with_spec_user(description: LocalService, service: Service) -> LocalService
     try:
         package = _read_package(host.installed_packages, service.release)
         uid = choose_account(host.root, spec, package, can_switch=True).uid
-    except (OSError, SteadError):
+    except OSError, SteadError:
         return description
     if spec.isolate and uid == NOBODY:
         return description

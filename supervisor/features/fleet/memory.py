@@ -34,7 +34,7 @@ def list_managed_services(settings: Settings) -> list[str]:
     """Return the services that a fleet file controls on a host, whose supervisor need not run."""
     try:
         return list(read_memory(settings.ring_state_dir / FILE_NAME).services)
-    except (checksummed_file.Damaged, SteadError):
+    except checksummed_file.Damaged, SteadError:
         return []
 
 

@@ -108,7 +108,7 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
     if declaration.depot_authority:
         try:
             ssl.create_default_context(cadata=declaration.depot_authority)
-        except (ssl.SSLError, TypeError):
+        except ssl.SSLError, TypeError:
             raise FormatError("the depot's CA certificate", "is not in PEM format") from None
 
 

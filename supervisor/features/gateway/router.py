@@ -45,9 +45,9 @@ class Router:
                 return response
             for site in self._sites:
                 if site.is_page(request):
-                    response = await site.serve_page(self.host, request)
-                    self._counts.requests["page", response.status] += 1
-                    return response
+                    page: web.StreamResponse = await site.serve_page(self.host, request)
+                    self._counts.requests["page", page.status] += 1
+                    return page
             self._access.check(request.method, request.headers)
             route, handler, path_args = find_route(request.path)
             response = handler(

@@ -72,7 +72,7 @@ def parse_ring_file(data: bytes, member_id: str, *, thing: str) -> HabitatRing:
         files = [
             _parse_document(message, data_field=5, name_field=4) for message in messages[FILES]
         ]
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise FormatError(
             thing, "is not a Habitat ring file that this version of Stead can read"
         ) from None

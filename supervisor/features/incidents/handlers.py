@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError, LimitError, NotFoundError, UsageError
@@ -57,8 +57,6 @@ from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.features.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write
-
-T = TypeVar("T")
 
 SILENCES_MAX: Final = 40  # The limit per ring. All silences and their matchers share one document.
 SILENCE_MATCHERS_MAX: Final = 4
@@ -255,5 +253,5 @@ async def set_rules(
     return describe_rules(read_current_rules(host))
 
 
-def override(current: T, option: T | None) -> T:
+def override[T](current: T, option: T | None) -> T:
     return current if option is None else option

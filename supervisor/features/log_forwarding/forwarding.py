@@ -131,7 +131,7 @@ class ForwardedLogs:
         try:
             number, position = json.loads((self._directory / f"{name}.json").read_bytes())
             follower = LogFollower(log, position=int(position), number=int(number))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             # The first file of a log has the rotation number 1.
             if self.is_scanned and not find_last_rotation(log):
                 follower = LogFollower(log, position=0, number=1)

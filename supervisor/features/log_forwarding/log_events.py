@@ -97,5 +97,5 @@ def parse_timestamp_ms(line: bytes) -> int:
         return 0
     try:
         return int(datetime.fromisoformat(text.decode()).astimezone(UTC).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

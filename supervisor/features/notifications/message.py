@@ -230,7 +230,7 @@ def derive_signing_keys(secret: str) -> list[bytes]:
     try:
         padding = "=" * (-len(encoded) % 4)
         decoded = base64.b64decode(encoded + padding, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return [secret.encode()]
     if secret.startswith(BASE64_SECRET_PREFIX):
         return [decoded]

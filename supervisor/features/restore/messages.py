@@ -4,16 +4,12 @@ A restore returns service groups to the releases and configurations that they ha
 time. The groups are restored in numbered stages.
 """
 
-from typing import Generic, TypeVar
-
 from msgspec import Struct, field
 
-from supervisor.base.control.messages import Duration, OperatorRole, Reply, Request
-
-T = TypeVar("T")
+from supervisor.base.control.messages import Duration, OperatorRole, Request
 
 
-class Comparison(Struct, Generic[T]):
+class Comparison[T](Struct):
     """A value as it is now and as it was at the time to restore."""
 
     now: T
@@ -83,7 +79,7 @@ class RestoreStatus(Struct):
     groups: list[RestoredGroup]
 
 
-class RestoreSelection(Request[Reply], kw_only=True):
+class RestoreSelection[Reply](Request[Reply], kw_only=True):
     """The point in time and the groups to restore. Group names are comma-separated."""
 
     at: str = ""

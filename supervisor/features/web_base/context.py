@@ -13,7 +13,7 @@ from aiohttp import web
 from steadlib.errors import DeniedError
 from steadlib.messages import to_plain
 from supervisor.api.commands.deploy_view import resolve_group
-from supervisor.base.control.messages import GroupRequest, OperatorRole, Reply, Request
+from supervisor.base.control.messages import GroupRequest, OperatorRole, Request
 from supervisor.model.messages.remote import RemoteCall
 from supervisor.ring.remote_commands.operators import OperatorToken
 from supervisor.ring.remote_commands.signed_access import is_for_tokens
@@ -38,20 +38,20 @@ class PageContext:
     operator: OperatorToken
     form: Mapping[str, str]
 
-    async def send(self, request: Request[Reply], *, on: str = "", call_id: str = "") -> Reply:
+    async def send[Reply](
+        self, request: Request[Reply], *, on: str = "", call_id: str = ""
+    ) -> Reply:
         """Send a request to this host or to the member `on`, with the operator's role."""
         return request.read_reply(await self.call(request, on=on, call_id=call_id))
 
-    async def call(self, request: Request[Reply], *, on: str, call_id: str = "") -> object:
+    async def call[Reply](self, request: Request[Reply], *, on: str, call_id: str = "") -> object:
         """Send a request and return its unvalidated result, or a generator for a stream."""
         call = RemoteCall(
             token=self.token, on=on, id=call_id or secrets.token_hex(16), request=to_plain(request)
         )
         return await self.host.remote.dispatch(call, lambda _: None)
 
-    async def stream_reply(
-        self, request: Request[None], *, on: str
-    ) -> AsyncGenerator[object, None]:
+    async def stream_reply(self, request: Request[None], *, on: str) -> AsyncGenerator[object]:
         """Yield the parts of a streamed reply.
 
         A remote host returns None instead of an empty stream.
@@ -71,7 +71,7 @@ class PageContext:
         needs_signature = self.host.records.is_locked and not is_for_tokens(command, role)
         return self.operator.role.includes(role) and not needs_signature
 
-    def choose_host(self, request: Request[Reply]) -> str:
+    def choose_host[Reply](self, request: Request[Reply]) -> str:
         """Return the ID of the member that should run a request that names no host."""
         host = self.host
         if isinstance(request, GroupRequest) and host.records.is_locked:

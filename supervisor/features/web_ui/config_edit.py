@@ -67,7 +67,7 @@ def build_edit_from_fields(
 def _parse_value(key: str, text: str) -> Any:
     try:
         (value,) = loads(f"value = {text}", thing=key, limit=GROUP_CONFIG_MAX).values()
-    except (InputError, ValueError):
+    except InputError, ValueError:
         raise FormatError(
             key,
             "is not a single valid TOML value",

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from hart.toml import dumps
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from supervisor.base import clock
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.features.events.events_page import fetch_recent_events
 from supervisor.features.fleet_summary.groups import build_member_row, find_pending_release
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
@@ -159,7 +159,7 @@ def _is_healthy(row: MemberProgress) -> bool:
     return bool(is_reachable and row.is_serving and row.step != "failed")
 
 
-async def query_member(
+async def query_member[Reply](
     context: PageContext, members: Sequence[GroupMember], request: Request[Reply]
 ) -> tuple[str, Reply] | tuple[str, None]:
     """Send a request to a host that runs the group and return its hostname and reply.

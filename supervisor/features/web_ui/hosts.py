@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from steadlib.errors import InputError, NotFoundError
 from supervisor.base import clock
@@ -23,8 +23,6 @@ from supervisor.ring.status import member_row
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
-
-T = TypeVar("T")
 
 
 def summarize_hosts(host: Host) -> list[HostSummary]:
@@ -70,7 +68,7 @@ def get_host_line(host: Host, member_id: str) -> HostLine:
     return build_host_lines(host, summaries)[0]
 
 
-def _read_host_fact(host: Host, read: Callable[[Record], T], member_id: str) -> T | None:
+def _read_host_fact[T](host: Host, read: Callable[[Record], T], member_id: str) -> T | None:
     record = read_host_fact(host.records, bytes.fromhex(member_id), facts.HOST_FACT_NAME)
     with suppress(InputError):
         return read(record) if record is not None and record.body is not None else None

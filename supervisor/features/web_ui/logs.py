@@ -107,7 +107,7 @@ async def download(context: PageContext, member: str, name: str) -> web.StreamRe
         "X-Content-Type-Options": "nosniff",
     }
     async with aclosing(_search_lines(context, member, name, max_lines=None)) as parts:
-        first_part = await anext(parts, None)  # Python 3.11 mishandles a tuple as the default.
+        first_part = await anext(parts, None)
         first_batch = first_part[1] if first_part else []
         response = await StreamingResponse.open(context.request, headers)
         with suppress(ConnectionError, TimeoutError):  # The client has disconnected.
@@ -122,7 +122,7 @@ async def download(context: PageContext, member: str, name: str) -> web.StreamRe
 
 async def _search_lines(
     context: PageContext, member: str, name: str, max_lines: int | None
-) -> AsyncGenerator[tuple[int, list[bytes]], None]:
+) -> AsyncGenerator[tuple[int, list[bytes]]]:
     """Yield the number of lines read and the matching lines for each batch of the log."""
     time_range = parse_period(
         context.query("since"),

@@ -66,7 +66,7 @@ class SrvSource:
             return [f"{self._record}: no such host"]
         except dns.resolver.NoAnswer:
             return [f"{self._record}: has no SRV record"]
-        except (dns.resolver.LifetimeTimeout, dns.resolver.NoNameservers):
+        except dns.resolver.LifetimeTimeout, dns.resolver.NoNameservers:
             return [f"{self._record}: the DNS servers are not responding"]
         except (dns.exception.DNSException, OSError, ValueError) as error:
             return [f"{self._record}: {error}"]

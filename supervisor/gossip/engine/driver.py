@@ -258,7 +258,7 @@ class Driver:
             try:
                 # The extra byte lets the node recognize a datagram that is too long.
                 data, source = self.sockets.udp_socket.recvfrom(DATAGRAM_MAX + 1)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 break
             except OSError as error:  # This is an ICMP error for a packet that was sent earlier.
                 self._drops[f"receive {errno.errorcode.get(error.errno or 0, 'error')}"] += 1
@@ -406,7 +406,7 @@ class Driver:
                 peer_address = None  # Only the first frame can cause a handover.
                 timeout_s = RING_STREAM_IDLE_TIMEOUT_S
                 self.execute_effects(self.node.receive_frame(stream, data, self._clock()))
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             pass  # The peer disconnected or timed out. The node is notified below.
         finally:
             if self._streams.pop(stream, None) is not None:

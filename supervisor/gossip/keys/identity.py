@@ -81,7 +81,7 @@ def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
     """Return whether the signature is valid. This takes about 60 microseconds."""
     try:
         crypto_sign_open(signature + message, public_key)
-    except (CryptoError, ValueError, TypeError):
+    except CryptoError, ValueError, TypeError:
         return False
     return True
 

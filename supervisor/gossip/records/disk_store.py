@@ -250,7 +250,7 @@ class RingStore:
         with self._lock:
             try:
                 previous_rows = checksummed_file.read(members)
-            except (Damaged, StorageError):
+            except Damaged, StorageError:
                 previous_rows = None
             if previous_rows == rows:
                 return
@@ -417,7 +417,7 @@ def _recover_proven_documents(directory: Path, warnings: list[str]) -> None:
 def _file_contains(file: Path, value: Any) -> bool:
     try:
         return bool(checksummed_file.read(file, most=RING_STATE_MAX) == value)
-    except (Damaged, StorageError):
+    except Damaged, StorageError:
         return False
 
 
@@ -447,7 +447,7 @@ def _parse_generation(value: Any, member: MemberId) -> int:
 def _parse_announcements(value: Any) -> list[Announcement]:
     try:
         return [to_announcement(row) for row in value]
-    except (Refused, TypeError):
+    except Refused, TypeError:
         raise Damaged("it contains an invalid member entry") from None
 
 

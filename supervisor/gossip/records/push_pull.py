@@ -39,7 +39,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
 from itertools import chain
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from steadlib.limits import MIB, RING_FETCH_KEYS
 from supervisor.gossip.keys.keyring import Refused
@@ -80,7 +80,6 @@ RING_SYNC_BUCKET_ENTRIES_MAX: Final = 16_384
 # The maximum number of records requested per conversation, at 32 bytes each. This covers the facts
 # of 1,024 members and all documents.
 RING_SYNC_REQUESTS_MAX: Final = 400_000
-T = TypeVar("T")
 
 
 class MemberView(Protocol):
@@ -579,7 +578,7 @@ FRAME_HANDLERS: Final[
 }
 
 
-class ChunkReader(Generic[T]):
+class ChunkReader[T]:
     """A reader that consumes a possibly lazy iterable one chunk at a time.
 
     `size` returns the size of an item in bytes. `budget` limits the total size of all chunks, and

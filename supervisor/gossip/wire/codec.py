@@ -123,7 +123,7 @@ def unpack(payload: bytes) -> Any:
             max_map_len=0,
             max_ext_len=0,
         )
-    except (ValueError, TypeError, RecursionError, msgpack.UnpackException):
+    except ValueError, TypeError, RecursionError, msgpack.UnpackException:
         raise Refused(Reason.SHAPE) from None
 
 

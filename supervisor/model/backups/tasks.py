@@ -10,14 +10,13 @@ by renaming. A *generation* is the number of the data that a restore or a move h
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Any, Final, Generic, TypeVar, get_args
+from typing import Annotated, Any, Final, get_args
 
 from msgspec import Meta, Struct
 
 from hart.root import Root
 from steadlib.messages import from_plain
 
-Result_co = TypeVar("Result_co", covariant=True)
 WORKER_MODULE: Final = "stead.fleet.data.worker"
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
 Word = Annotated[str, Meta(pattern=r"\A\S+\Z")]
@@ -83,7 +82,7 @@ class NewestBackup(Struct, frozen=True, kw_only=True):
     problem: str = ""  # Why a newer backup has been passed over.
 
 
-class Task(Struct, Generic[Result_co], frozen=True, kw_only=True, tag_field="task", tag=True):
+class Task[Result_co](Struct, frozen=True, kw_only=True, tag_field="task", tag=True):
     service: str
     kind: str = ""  # The kind of database server, such as "redis", or "" for plain files.
     location: Location | None = None

@@ -114,7 +114,7 @@ class CensusCache:
         if (
             has_new_network
             or len(own_members) != len(self._local_input)
-            or not all(map(is_, own_members, self._local_input))
+            or not all(map(is_, own_members, self._local_input, strict=False))
         ):
             local_members = index_members(map(self._with_service_address, own_members))
             changes = diff_members(self._local_members, local_members)

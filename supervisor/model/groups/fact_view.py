@@ -11,7 +11,7 @@ all other code from building a fact's key.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.record_types import fact_prefix
@@ -54,9 +54,6 @@ class GroupRow(Protocol):
     def group(self) -> object: ...
 
 
-Row = TypeVar("Row", bound=GroupRow)
-
-
 def read_host_fact(records: Records, member: MemberId, name: str) -> Record | None:
     """Return a fact that needs no permit. A withdrawn fact has no body."""
     assert name.partition("/")[0] in HOST_FACTS, f"the fact {name} needs a permit"
@@ -69,7 +66,7 @@ def read_group_fact(records: Records, member: MemberId, name: str, group: str) -
     return fact if fact is not None and records.may_run(fact.author, group) else None
 
 
-def read_group_rows(
+def read_group_rows[Row: GroupRow](
     records: Records, member: MemberId, name: str, parse: Callable[[Record], Iterable[Row]]
 ) -> tuple[Row, ...]:
     """Parse a fact about several groups, and return the rows of those that its author may run."""

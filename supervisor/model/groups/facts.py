@@ -485,7 +485,8 @@ def _parse_sys(fact: Fields, member_id: str) -> Sys:
                 ip_address(values[field.name])
             except ValueError:
                 raise FormatError(fact.subject, f"{field.name} is not an IP address") from None
-    return Sys(**(values | {"member_id": member_id}))
+    values["member_id"] = member_id
+    return Sys(**values)
 
 
 def _read_short_text(fact: Fields, key: str) -> str:

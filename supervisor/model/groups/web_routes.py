@@ -172,7 +172,7 @@ class GroupRoutes:
         if len(members) != len(previous):
             return GroupRoutes(self._group, members)
         # Find the indexes at which the member objects differ, without a slow Python loop.
-        replaced = [*compress(count(), map(is_not, previous, members))]
+        replaced = [*compress(count(), map(is_not, previous, members, strict=False))]
         # The arrays can be patched only if every index still has the same member and table.
         if any(
             (get_member_id(previous[index]), get_domains_and_paths(previous[index]))
@@ -203,7 +203,8 @@ class GroupRoutes:
         """Return one byte per member, which is 1 if the member has the best rank in `tables`."""
         ranks_by_table = [self._ranks[table] for table in tables]
         if len(ranks_by_table) > 1:
-            ranks = bytearray(map(min, *ranks_by_table))  # Each member's best rank in any table.
+            # Each member gets its best rank in any table.
+            ranks = bytearray(map(min, *ranks_by_table, strict=True))
         elif ranks_by_table:
             ranks = ranks_by_table[0]
         else:

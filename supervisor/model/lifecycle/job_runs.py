@@ -188,7 +188,7 @@ class JobHistory(Struct, frozen=True, kw_only=True):
                 skipped=int(table["skipped"]),
                 runs=runs,
             )
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except KeyError, TypeError, ValueError, AttributeError:
             raise FormatError(thing, "is not a valid job history file") from None
 
 

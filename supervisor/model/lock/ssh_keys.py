@@ -58,6 +58,6 @@ def find_signer(message: bytes, signature: bytes) -> str:
     try:
         key: str = check_signature(message, armored, NAMESPACE).openssh_str()
     # The library reports some malformed input with the other exceptions.
-    except (InvalidSignature, NotImplementedError, ValueError, AssertionError, TypeError):
+    except InvalidSignature, NotImplementedError, ValueError, AssertionError, TypeError:
         return ""
     return key

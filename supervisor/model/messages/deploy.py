@@ -13,14 +13,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from steadlib.compat import legacy_text
-from supervisor.base.control.messages import (
-    Duration,
-    GroupRequest,
-    OperatorRole,
-    Reply,
-    Request,
-    Revision,
-)
+from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request, Revision
 from supervisor.base.control.progress import TrafficSummary
 
 
@@ -185,14 +178,14 @@ class GetRolloutHistory(GroupRequest[RolloutHistory], tag="deploy history"):
     required_role = OperatorRole.VIEW
 
 
-class RolloutCommand(GroupRequest[Reply], kw_only=True):
+class RolloutCommand[Reply](GroupRequest[Reply], kw_only=True):
     required_role = OperatorRole.OPERATE
     why: str = ""
     wait_s: Duration = 0
     awaits_trial: bool = False  # Whether to watch the members for failures after a rollback.
 
 
-class RolloutProposal(RolloutCommand[Reply], kw_only=True):
+class RolloutProposal[Reply](RolloutCommand[Reply], kw_only=True):
     release: str = ""
     channel: str | None = None
     config: Revision | None = None

@@ -166,7 +166,7 @@ class ServiceRow(Struct, kw_only=True):
     def is_isolated(self) -> bool:
         return self.isolation is not UNSET
 
-    def for_process(self, process: ProcessRow) -> "ServiceRow":
+    def for_process(self, process: ProcessRow) -> ServiceRow:
         """Convert a process row to a service row that is named after the process."""
         fields = asdict(process)
         return ServiceRow(service=fields.pop("process"), desired=self.desired, **fields)

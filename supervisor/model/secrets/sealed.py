@@ -236,7 +236,7 @@ def open_data_key(secret: SealedSecret, member_key: MemberKey) -> bytes | None:
     try:
         data_key = member_key.unseal(secret.readers[member_key.public_key])
         return data_key if derive_signing_key(data_key).public_key == secret.verifier else None
-    except (CryptoError, KeyError, ValueError, TypeError):
+    except CryptoError, KeyError, ValueError, TypeError:
         return None
 
 
@@ -265,7 +265,7 @@ def unseal(secret: SealedSecret, group: str, name: str, member_key: MemberKey) -
             crypto_secretbox_open(secret.box[NONCE_BYTES:], secret.box[:NONCE_BYTES], key),
             thing="secret",
         )
-    except (CryptoError, ValueError, TypeError, InputError):
+    except CryptoError, ValueError, TypeError, InputError:
         payload = None
     match payload:
         case [str(stored_group), str(stored_name), str(value), bytes(readers_hash)]:

@@ -11,15 +11,12 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import field, fields
 from enum import Enum, StrEnum
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct, structs
 
 from steadlib.errors import FormatError
-from steadlib.fields import Choice, Fields
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
+from steadlib.fields import Fields
 
 
 class RestartRule(Enum):
@@ -46,7 +43,7 @@ class Section(StrEnum):
     OTHER = "Other options"
 
 
-class ValueType(Struct, Generic[T_co], frozen=True):
+class ValueType[T_co](Struct, frozen=True):
     """The type of a setting. `read` and `write` convert from and to the form in a spec file.
 
     An option has that form too, unless there are `apply_option`, which takes the current value and
@@ -65,7 +62,7 @@ class ValueType(Struct, Generic[T_co], frozen=True):
     to_option: Callable[[Any, Any], object] | None = None
 
 
-class Setting(Struct, Generic[T_co], frozen=True):
+class Setting[T_co](Struct, frozen=True):
     """The declaration of one key of a spec file."""
 
     key: str
@@ -143,12 +140,12 @@ def integer_up_to(maximum: int) -> ValueType[int]:
     return ValueType(f"integer from 0 to {maximum}", read, metavar="N", option_type=int)
 
 
-def one_of(choices: type[Choice]) -> ValueType[Choice]:
+def one_of[Choice: StrEnum](choices: type[Choice]) -> ValueType[Choice]:
     names = tuple(map(str, choices))
     return ValueType("string", lambda table, key: table.choice(key, choices), str, choices=names)
 
 
-def text_of(metavar: str, parse: Callable[[str], T]) -> ValueType[T]:
+def text_of[T](metavar: str, parse: Callable[[str], T]) -> ValueType[T]:
     return ValueType(
         "string", lambda table, key: parse_in(table.subject, parse, table.text(key)), str, metavar
     )
@@ -159,7 +156,7 @@ def optional_text(metavar: str) -> ValueType[str | None]:
     return structs.replace(value_type, description='string, or `""` for the default')
 
 
-def list_of(
+def list_of[T](
     metavar: str, parse: Callable[[str], T], *, unique: bool = False
 ) -> ValueType[tuple[T, ...]]:
     """Return the type of a sorted list, which an option replaces as a whole."""
@@ -175,7 +172,7 @@ def list_of(
     return repeated(metavar, read, apply_option)
 
 
-def repeated(
+def repeated[T](
     metavar: str, read: Callable[[Fields, str], T], apply: Callable[[Any, Any], T] | None = None
 ) -> ValueType[T]:
     """Return the type of a list of strings, with one option for each item."""
@@ -191,7 +188,7 @@ def repeated(
     )
 
 
-def table_of(
+def table_of[T](
     noun: str,
     metavar: str,
     parse_table: Callable[..., Mapping[str, T]],
@@ -245,7 +242,7 @@ def table_of(
     )
 
 
-def parse_in(subject: str, parse: Callable[[str], T], text: str) -> T:
+def parse_in[T](subject: str, parse: Callable[[str], T], text: str) -> T:
     """Parse a text, and name the file or service that it belongs to in any FormatError."""
     try:
         return parse(text)

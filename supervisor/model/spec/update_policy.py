@@ -27,7 +27,6 @@ from supervisor.model.spec.setting import (
     LIVE,
     Section,
     Setting,
-    T,
     ValueType,
     collect_settings,
     one_of,
@@ -186,7 +185,7 @@ def _parse_error_counter(value: object, label: str) -> str:
     return str(value)
 
 
-def _read_with(parse: Callable[[object, str], T]) -> Callable[[Fields, str], T]:
+def _read_with[T](parse: Callable[[object, str], T]) -> Callable[[Fields, str], T]:
     return lambda table, key: parse(table.table[key], f"{table.subject}: {key}")
 
 

@@ -466,7 +466,7 @@ def recover_record(directory: Path, name: str) -> tuple[ServiceRecord, str]:
         message = f"cannot read the service record {path}: {_describe_error(error)}"
     try:
         backup = _load_record(path.with_suffix(PREVIOUS_SUFFIX))
-    except (InputError, TypeError, ValueError, OSError):
+    except InputError, TypeError, ValueError, OSError:
         return ServiceRecord(lost=message), message
     return backup, f"{message}; using the previous version of the record"
 

@@ -12,17 +12,14 @@ a document invalid.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
 from steadlib.errors import InputError
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 
-T = TypeVar("T")
 
-
-class AcceptedConfig(Struct, Generic[T], frozen=True):
+class AcceptedConfig[T](Struct, frozen=True):
     """The document that `apply_newest_valid` accepted, and the result of its `attempt` callback.
 
     `rejection_reason` explains why the newest document was rejected, and is otherwise empty.
@@ -38,7 +35,7 @@ class AcceptedConfig(Struct, Generic[T], frozen=True):
         return self.document.version if self.document is not None else NO_REVISION
 
 
-def apply_newest_valid(
+def apply_newest_valid[T](
     candidates: Sequence[ConfigDocument | None], attempt: Callable[[ConfigDocument | None], T]
 ) -> AcceptedConfig[T]:
     """Return the first document for which `attempt` succeeds, or raise the first error.

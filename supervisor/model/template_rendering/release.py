@@ -574,7 +574,7 @@ def parse_signal(name: str | None, *, subject: str) -> int:
         if text.isdecimal() and int(text) in signal.valid_signals():
             return int(text)
         return signal.Signals[f"SIG{text.removeprefix('SIG')}"]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise FormatError(subject, f"{text[:32]!r} is not a signal") from None
 
 

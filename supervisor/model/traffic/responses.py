@@ -65,9 +65,9 @@ class Responses(Struct, frozen=True):
         if other == NO_RESPONSES:
             return self
         return Responses(
-            tuple(map(operation, self.client_requests, other.client_requests)),
-            tuple(map(operation, self.client_errors, other.client_errors)),
-            tuple(map(operation, self.latencies, other.latencies)),
+            tuple(map(operation, self.client_requests, other.client_requests, strict=False)),
+            tuple(map(operation, self.client_errors, other.client_errors, strict=False)),
+            tuple(map(operation, self.latencies, other.latencies, strict=False)),
         )
 
     def without_errors(self, bucket: int, count: int) -> Responses:

@@ -125,7 +125,7 @@ class Admission:
         try:
             async with asyncio.timeout(JOIN_EXCHANGE_TIMEOUT_S):
                 await self._run_handshake(first_frame, peer_ip, reader, writer)
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             pass  # The host has disconnected and will retry.
         except SteadError as error:
             self._log_rejection(peer_ip, str(error))

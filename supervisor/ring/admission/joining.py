@@ -67,7 +67,7 @@ class Applicant(Struct, frozen=True, kw_only=True):
         try:
             async with asyncio.timeout(JOIN_EXCHANGE_TIMEOUT_S):
                 return await self._run_handshake(reader, writer, member_label)
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             raise UnavailableError(
                 member_label,
                 f"does not admit hosts to ring {self.ring}",

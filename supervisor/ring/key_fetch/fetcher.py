@@ -104,7 +104,7 @@ class KeyFetcher(HostPart):
                     data = await receive(reader, RESPONSE_MAX)
                 finally:
                     writer.close()
-        except (OSError, EOFError, TimeoutError, InputError):
+        except OSError, EOFError, TimeoutError, InputError:
             return  # The host is down or has nothing new.
         response = messages.open_response(ring.identity.key, request, data)
         if response is not None and self._should_adopt(*response):

@@ -64,7 +64,7 @@ def open_response(
     try:
         public_key, signature, fields = decode(requester.unseal(data), thing=SUBJECT)
         document = to_record(fields)
-    except (CryptoError, InputError, Refused, TypeError, ValueError):
+    except CryptoError, InputError, Refused, TypeError, ValueError:
         return None
     is_valid = (
         document.key == DOCUMENT_KEY

@@ -30,7 +30,7 @@ def read_operators(directory: Path) -> OperatorList:
         try:
             if (value := checksummed_file.read(directory / name)) is not None:
                 return from_plain(value, OperatorList, thing=name)
-        except (Damaged, InputError, StorageError):
+        except Damaged, InputError, StorageError:
             fallback = UNREADABLE
     return fallback
 
@@ -44,7 +44,7 @@ def read_pinned_state(directory: Path) -> list[bytes]:
     """Return the pages that list what was valid on this host when root pinned its operators."""
     try:
         value = checksummed_file.read(directory / PINNED_STATE_FILE)
-    except (Damaged, StorageError):
+    except Damaged, StorageError:
         return []
     return list(value or ())
 
@@ -74,7 +74,7 @@ def read_permits(directory: Path) -> dict[str, Approval]:
     try:
         value = checksummed_file.read(directory / PERMITS_FILE)
         return from_plain(value or {}, dict[str, Approval], thing=PERMITS_FILE)
-    except (Damaged, InputError, StorageError):
+    except Damaged, InputError, StorageError:
         return {}
 
 

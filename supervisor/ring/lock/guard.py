@@ -190,7 +190,7 @@ class RingLock:
 def _read_terminated(path: Path) -> list[str]:
     try:
         return from_plain(checksummed_file.read(path) or [], list[str], thing=str(path))
-    except (checksummed_file.Damaged, SteadError):
+    except checksummed_file.Damaged, SteadError:
         return []
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, TrustError
 from supervisor.base import clock
-from supervisor.base.control.messages import Reply, Request
+from supervisor.base.control.messages import Request
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.lock.operators_file import resolve_open_groups
@@ -21,7 +21,7 @@ ATTEMPTS: Final = 3  # The ring may change while the operator enters a passphras
 
 
 class Send(Protocol):
-    def __call__(self, request: Request[Reply], /) -> Reply: ...
+    def __call__[Reply](self, request: Request[Reply], /) -> Reply: ...
 
 
 def replace_operators(

@@ -111,7 +111,7 @@ async def serve(
                 await stream.receive(), subject=ERROR_SUBJECT, limit=CONTROL_FRAME_MAX
             )
         await serve_request(handle_call, call, stream.send)
-    except (OSError, EOFError, TimeoutError, SteadError):
+    except OSError, EOFError, TimeoutError, SteadError:
         pass  # The peer has disconnected or is not a member.
     finally:
         stream.close()
@@ -197,7 +197,7 @@ async def _receive_message(stream: MemberStream, member: RingMember) -> dict[str
     try:
         async with asyncio.timeout(IDLE_TIMEOUT_S):
             message = await stream.receive()
-    except (OSError, EOFError, TimeoutError):
+    except OSError, EOFError, TimeoutError:
         raise UnavailableError(
             f"host {member.display_name}",
             "the response was incomplete: the host's supervisor or the network failed",
@@ -209,7 +209,7 @@ async def _receive_message(stream: MemberStream, member: RingMember) -> dict[str
 
 async def _stream_parts(
     stream: MemberStream, member: RingMember, on_progress: ProgressCallback
-) -> AsyncGenerator[Any, None]:
+) -> AsyncGenerator[Any]:
     try:
         # Once it has reached this point, the generator closes the stream even if no part is
         # consumed.

@@ -136,5 +136,5 @@ class Registrar:
         try:
             async with asyncio.timeout(BALANCER_TIMEOUT_S):
                 return await self._target.read_target()
-        except (SteadError, TimeoutError):
+        except SteadError, TimeoutError:
             return None  # The target may still be draining, so keep waiting until the deadline.

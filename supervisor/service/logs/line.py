@@ -92,7 +92,7 @@ def _parse_json_object(text: str) -> dict[str, object] | None:
         return None
     try:
         value = json.loads(text, parse_constant=_reject_constant)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None
 

@@ -108,7 +108,7 @@ def read_lines(part: LogFile, *, end: int | None = None) -> Iterator[bytes]:
                 LINE_MAX_BYTES if end is None else min(LINE_MAX_BYTES, end - part.tell())
             ):
                 yield line
-        except (EOFError, zlib.error, BadGzipFile):
+        except EOFError, zlib.error, BadGzipFile:
             yield b"stead: the rest of this packed log is damaged\n"
 
 

@@ -211,7 +211,7 @@ class Overlap(ServicePart):
             if package is None or not (package.path / "hooks/release").is_file():
                 return False
             return service.release_hook.is_due_beside_old_instance(service.prepare_package(package))
-        except (SteadError, OSError):
+        except SteadError, OSError:
             return True  # The start will fail, and the current instance can then continue.
 
     @property

@@ -17,7 +17,6 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -37,10 +36,9 @@ from tests.support.temporary_files import make_world_accessible
 from tests.support.waiting import DEADLINE_S, until_async
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
-T = TypeVar("T")
 
 
-async def with_timeout(what: Awaitable[T]) -> T:
+async def with_timeout[T](what: Awaitable[T]) -> T:
     async with asyncio.timeout(DEADLINE_S):
         return await what
 
@@ -509,7 +507,7 @@ async def test_malformed_input_closes_only_its_own_connection(harness: HolderHar
             try:
                 raw_socket.sendall(garbage)
                 response = await asyncio.to_thread(raw_socket.recv, 100)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 response = b""
             assert response == b"", garbage[:20]
     assert (await client.hello()).version == 1

@@ -227,7 +227,7 @@ def test_existing_supervisor_record_can_be_replaced_on_a_full_disk(tmp_path: Pat
 def test_decoding_arbitrary_bytes_raises_only_expected_errors(data: bytes) -> None:
     try:
         decode_record(data)
-    except (ValueError, NewerRecordError):
+    except ValueError, NewerRecordError:
         return
     assert data.strip() == encode_record(RECORD).strip()
 

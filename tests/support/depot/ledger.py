@@ -93,7 +93,7 @@ class Ledger:
         before = self.releases.get(package.ident, Release(None))
         try:
             status = await self._request(client, package, route)
-        except (aiohttp.ClientError, OSError, asyncio.CancelledError):
+        except aiohttp.ClientError, OSError, asyncio.CancelledError:
             self.unacknowledged[package.ident] = before, after
             raise
         self.status_counts[status] += 1

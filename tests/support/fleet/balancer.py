@@ -127,7 +127,7 @@ class Traffic:
         for gateway in list(self.gateways):
             try:
                 census: Any = json.loads(await get("127.0.0.1", gateway, "/v1/census"))
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self.gateways.append(self.gateways.pop(0))
                 continue
             members = census["groups"].get(self.group, {"members": []})["members"]

@@ -96,7 +96,7 @@ def matches(actual: Any, expected: Any) -> bool:
             return (
                 isinstance(actual, list)
                 and len(actual) == len(expected)
-                and all(map(matches, actual, expected))
+                and all(map(matches, actual, expected, strict=False))
             )
         case _:
             return bool(actual == expected)

@@ -131,7 +131,7 @@ def describe_parameters(function: Any) -> list[Any] | None:
         return None
     try:
         declared = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     return [
         [parameter.name, int(parameter.kind), parameter.default is not parameter.empty]
@@ -163,7 +163,7 @@ def find_moved_name(old: Row) -> Row | None:
                 if inspect.isclass(target)
                 else getattr(target, part)
             )
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return None
     function = getattr(target, "__func__", target)
     return {

@@ -11,12 +11,11 @@ import selectors
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from supervisor.base import clock
 
-T = TypeVar("T")
 INITIAL_TIME_S = 1000.0  # The initial clock value, like that of a machine with some uptime.
 # Each jump overshoots by this much, because the loop only runs timers that are in the past.
 STEP_S = 1e-6
@@ -83,7 +82,7 @@ class _JumpingSelector(selectors.DefaultSelector):
         return []
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine like `asyncio.run`, but in virtual time."""
     with virtual_time() as time, asyncio.Runner(loop_factory=lambda: VirtualLoop(time)) as runner:
         return runner.run(work)

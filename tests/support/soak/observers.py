@@ -89,7 +89,7 @@ class Observers:
                 self.write_to(host)
             except UnreachableError:
                 continue
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 pass  # `write_to` has recorded it.
             return
         self.writes.append(Write(next(self._numbers), began_at, clock.wall(), "no host accepts"))

@@ -8,7 +8,7 @@ import subprocess
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from supervisor.api.commands import table
@@ -19,8 +19,6 @@ from tests.support.supervisor import simulated_command
 from tests.support.supervisor.operator import Operator
 from tests.support.supervisor.simulated_holder import SimulatedHolder
 from tests.support.supervisor.simulated_programs import Program
-
-T = TypeVar("T")
 
 
 class SimulatedHost(Operator):
@@ -35,7 +33,7 @@ class SimulatedHost(Operator):
         """The running supervisor's components."""
 
     @abstractmethod
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the supervisor's event loop, and advance the time until it returns."""
 
     def send_command(self, command: str, **fields: Any) -> Any:

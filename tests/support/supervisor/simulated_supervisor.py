@@ -20,7 +20,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from random import Random
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
@@ -40,7 +40,6 @@ from tests.support.supervisor.simulated_depot import SimulatedDepot, SimulatedDe
 from tests.support.supervisor.simulated_holder import SimulatedHolder
 from tests.support.supervisor.simulated_host import SimulatedHost, without_processes
 
-T = TypeVar("T")
 Parts = Sequence[Callable[[Host], HostPart]]
 DEADLINE_S = 600.0  # of virtual time
 POLL_INTERVAL_S = (
@@ -139,7 +138,7 @@ class SimulatedSupervisor(SimulatedHost):
             daemon.start_parts(host, parts)
             self._host.set_result(host)
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Advance virtual time until the coroutine returns."""
         task = self._loop.create_task(work)
         self._loop.run_until_complete(

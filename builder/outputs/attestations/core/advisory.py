@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -21,7 +21,7 @@ from hart.evidence.upstream_names import (
 )
 
 # A function that takes an ecosystem and a version, and returns a comparable object.
-VersionParser: TypeAlias = Callable[[str, str], Any]
+type VersionParser = Callable[[str, str], Any]
 ECOSYSTEMS: Final = {
     "bitnami": "Bitnami",
     "cargo": "crates.io",

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from hart.evidence.upstream_names import PROJECT_BY_PACKAGE, PROJECT_BY_PRODUCT
 from hart.evidence.version_order import parse_upstream_version
@@ -22,7 +22,7 @@ NVD: Final = "NVD"
 UNCERTAIN: Final = "is_uncertain"
 # A project and its affected versions, as pairs of a comparison operator and a version. None stands
 # for versions that the record does not state in a readable form.
-Claim: TypeAlias = tuple[str, Mapping[str, str] | None]
+type Claim = tuple[str, Mapping[str, str] | None]
 # These projects report a range for each of their series, which NVD's analysts sometimes merge.
 PRECISE_REPORTERS: Final = {"openssl-security@openssl.org": "openssl", "cna@python.org": "python"}
 # These reporters also cover other products, so their records must mention the project.

@@ -49,7 +49,7 @@ def find_unmet_requirements(load: Loader) -> dict[str, list[str]]:
     versions: dict[str, list[str]] = {}
     try:
         packages = get_tables(tomllib.loads(load(LOCK_NAME)), "packages")
-    except (SteadError, tomllib.TOMLDecodeError):
+    except SteadError, tomllib.TOMLDecodeError:
         return {}  # The build reports that.
     for package in packages:
         name = normalize_name(str(package.get("name", "")))
@@ -69,5 +69,5 @@ def _is_met(line: str, versions: Mapping[str, Iterable[str]]) -> bool:
             not version or requirement.specifier.contains(version, prereleases=True)
             for version in versions.get(normalize_name(requirement.name), ())
         )
-    except (InvalidRequirement, InvalidVersion):  # It may be a path or a URL.
+    except InvalidRequirement, InvalidVersion:  # It may be a path or a URL.
         return True

@@ -182,6 +182,6 @@ def parse_url_requirement(name: str, url: str, hashes: tuple[str, ...]) -> Locke
             parsed_name, version, _, _ = parse_wheel_filename(filename)
         else:
             parsed_name, version = parse_sdist_filename(filename)
-    except (InvalidWheelFilename, InvalidSdistFilename):
+    except InvalidWheelFilename, InvalidSdistFilename:
         return LockedPackage(name=name or address, url=address, hashes=hashes)
     return LockedPackage(name=name or parsed_name, version=str(version), url=address, hashes=hashes)

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,7 +19,6 @@ from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import ConflictError, StorageError, UnavailableError
 from supervisor.base import clock
 
-T = TypeVar("T")
 POLL_S: Final = 0.5
 ROOM_CHECK_S: Final = 5.0  # The interval between checks of the disk while the spool does not grow.
 BASE_TIMEOUT_S: Final = 12 * 3600.0
@@ -51,7 +50,7 @@ class TransferGuard(DiskGuard):
         super().check()
 
 
-class Transfer(Generic[T]):
+class Transfer[T]:
     """A function that runs in a thread until it ends or its event is set."""
 
     def __init__(self, function: Callable[[threading.Event], T]) -> None:

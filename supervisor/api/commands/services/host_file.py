@@ -215,10 +215,8 @@ def get_release_to_keep(host: Host, spec: ServiceSpec) -> Ident:
 
 
 @handler()
-async def backup(
-    host: Host, request: GetBackup, _: ProgressCallback
-) -> AsyncGenerator[object, None]:
-    async def stream() -> AsyncGenerator[object, None]:
+async def backup(host: Host, request: GetBackup, _: ProgressCallback) -> AsyncGenerator[object]:
+    async def stream() -> AsyncGenerator[object]:
         for entry in iter_backup_entries(host, request.groups):
             yield to_plain(entry if request.values else structs.replace(entry, value=None))
 

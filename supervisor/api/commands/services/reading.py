@@ -10,7 +10,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from hart.config.redacted import redact_url_passwords
 from steadlib.background import run_in_thread
@@ -35,11 +35,10 @@ JOURNAL_LINES: Final = 20_000  # The maximum number of journal lines sent to ano
 BATCH_BYTES: Final = 256 * KIB  # The approximate size of one batch of log or journal lines.
 BATCH_LINES: Final = 1000  # The maximum number of lines in one batch.
 WITHHELD_NOTICE: Final = "*** (administrators only: may contain an old secret)"
-T = TypeVar("T")
 EXHAUSTED: Final = object()
 
 
-async def iterate_in_thread(values: Iterator[T]) -> AsyncGenerator[T, None]:
+async def iterate_in_thread[T](values: Iterator[T]) -> AsyncGenerator[T]:
     """Yield the values of an iterator that reads files, advancing it in a thread."""
     while True:
         value = await run_in_thread(partial(next, values, EXHAUSTED), name="reading", nice=0)
@@ -49,9 +48,7 @@ async def iterate_in_thread(values: Iterator[T]) -> AsyncGenerator[T, None]:
 
 
 @handler()
-async def stream_logs(
-    host: Host, request: GetLogs, _: ProgressCallback
-) -> AsyncGenerator[object, None]:
+async def stream_logs(host: Host, request: GetLogs, _: ProgressCallback) -> AsyncGenerator[object]:
     """Stream batches of log lines, each line with its time, stream and raw bytes."""
     name, _group = parse_service_name(request.name)
     query = request.query
@@ -92,7 +89,7 @@ async def stream_logs(
     )
 
 
-async def _stream_lines(reader: LogReader, service: Service | None) -> AsyncGenerator[object, None]:
+async def _stream_lines(reader: LogReader, service: Service | None) -> AsyncGenerator[object]:
     """Yield batches of log lines, redacting the secrets of `service` if it is given."""
     async for block in iterate_in_thread(reader.blocks()):
         redact = make_line_redactor(service) if service is not None and block.lines else None
@@ -143,7 +140,7 @@ def redact_line(raw: bytes, redact: Callable[[str], str]) -> bytes:
 @handler()
 async def stream_journal(
     host: Host, request: GetJournal, _: ProgressCallback
-) -> AsyncGenerator[list[bytes], None]:
+) -> AsyncGenerator[list[bytes]]:
     """Stream batches of the journal lines that concern a service."""
 
     def read() -> list[bytes]:
@@ -162,12 +159,12 @@ async def stream_journal(
     return _iterate_async(split_into_batches(lines, len))
 
 
-async def _iterate_async(values: Iterable[T]) -> AsyncGenerator[T, None]:
+async def _iterate_async[T](values: Iterable[T]) -> AsyncGenerator[T]:
     for value in values:
         yield value
 
 
-def split_into_batches(lines: Iterable[T], size: Callable[[T], int]) -> Iterator[list[T]]:
+def split_into_batches[T](lines: Iterable[T], size: Callable[[T], int]) -> Iterator[list[T]]:
     """Split lines into batches of about BATCH_BYTES bytes so that each fits in a reply."""
     batch: list[T] = []
     batch_size = 0

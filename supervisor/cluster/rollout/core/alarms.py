@@ -122,7 +122,7 @@ class RolloutAlarmReading(Struct, frozen=True, kw_only=True):
                 )
                 for name, state, since, reason in rows
             ]
-        except (InputError, ValueError, TypeError):
+        except InputError, ValueError, TypeError:
             return None
         return cls(
             rollout_id=str(value.get("change"))[:ROLLOUT_ID_MAX],

@@ -379,7 +379,7 @@ def parse_stored_certificate(text: str) -> StoredCertificate:
     """Parse a stored certificate, or raise FormatError if the secret is not one."""
     try:
         stored = from_plain(json.loads(text), StoredCertificate, thing="certificate")
-    except (ValueError, FormatError):
+    except ValueError, FormatError:
         raise FormatError(
             "certificate",
             "is not a valid stored certificate: its secret must be a JSON object with the chain, "

@@ -25,7 +25,6 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.messages import Reply
 from supervisor.base.text import coerce_timestamp
 from supervisor.features.certificates import account
 from supervisor.features.certificates.core import documents, schedule
@@ -134,7 +133,7 @@ def require_renewable(host: Host, group: str, name: str) -> CertificateRequest:
     return request
 
 
-async def store_secret(host: Host, request: SealedRequest[Reply]) -> None:
+async def store_secret[Reply](host: Host, request: SealedRequest[Reply]) -> None:
     secret = StoreSecret(
         request.key,
         request.body,

@@ -65,7 +65,7 @@ def _parse_clients(record: Record, member_id: str) -> tuple[Peer, ...]:
         table = decode(record.body or b"", thing=record.key, limit=RING_FACT_MAX)
         fact = msgspec.convert(table, ClientsFact)
         addresses = list_addresses(*fact.addresses)
-    except (InputError, ValueError):
+    except InputError, ValueError:
         return ()
     return tuple(
         Peer(

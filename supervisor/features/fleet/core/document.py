@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import zlib
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -42,7 +42,6 @@ from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 
-T = TypeVar("T")
 FORMAT: Final = 2
 # The ring adds its own data to a record: the list of earlier writes and, after a conflict, a proof.
 # The 6 KiB leave room for them.
@@ -142,7 +141,7 @@ def pack(value: object) -> bytes:
     return zlib.compress(encode(to_plain(value)))
 
 
-def unpack(data: bytes, value_type: type[T], limit: int = UNPACKED_MAX) -> T:
+def unpack[T](data: bytes, value_type: type[T], limit: int = UNPACKED_MAX) -> T:
     """Decompress and decode a value of at most `limit` bytes, or raise InputError."""
     decompressor = zlib.decompressobj()
     try:

@@ -12,7 +12,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -26,12 +26,13 @@ from supervisor.features.fleet.core.backup_rules import PROBLEM_MAX
 from supervisor.model.backups.tasks import ROOT_VARIABLE, WORKER_MODULE, Outcome, Task
 from supervisor.service import error_isolation
 
-Result = TypeVar("Result")
 STOP_WAIT_S: Final = 20.0  # An archiver saves its last commits before it exits.
 LINE_MAX: Final = 16 * MIB
 
 
-async def run_task(host: Host, task: Task[Result], say: ProgressCallback = ignore) -> Result:
+async def run_task[Result](
+    host: Host, task: Task[Result], say: ProgressCallback = ignore
+) -> Result:
     """Return a task's result, or raise its error. If this is cancelled, the worker is stopped."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", WORKER_MODULE),

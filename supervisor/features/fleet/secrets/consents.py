@@ -49,7 +49,7 @@ class ConsentFile:
         try:
             stored = checksummed_file.read(path) or []
             self.consents = from_plain(stored, list[Consent], thing=str(path))
-        except (checksummed_file.Damaged, SteadError):
+        except checksummed_file.Damaged, SteadError:
             self.consents = []
 
     def save(self, consents: Iterable[Consent]) -> None:

@@ -92,7 +92,7 @@ class SenderReport(Struct, frozen=True, kw_only=True):
                 (_require_bytes(key), coerce_timestamp(at))
                 for key, at in _require_list(value.get("sent"))
             )
-        except (InputError, ValueError, TypeError):
+        except InputError, ValueError, TypeError:
             return None
         return cls(monitoring_since=coerce_timestamp(value.get("since")), status=ability, sent=sent)
 

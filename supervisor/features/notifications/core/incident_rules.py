@@ -126,7 +126,7 @@ def read_incident_rules(record: Record | None) -> IncidentRules:
             pages=fields.text("pages", ""),
             silences=tuple(map(read_silence, rows if isinstance(rows, list) else ())),
         )
-    except (InputError, ValueError):
+    except InputError, ValueError:
         return DEFAULT_RULES
 
 

@@ -505,7 +505,7 @@ def _encode_lines(text: str | None, lines: dict[str, int]) -> str | None:
 def _decode_lines(encoded_indexes: str, lines: Sequence[str]) -> str:
     try:
         text_lines = [lines[number] for number in accumulate(map(int, encoded_indexes.split()))]
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise FormatError("history", "has an invalid line number") from None
     if sum(map(len, text_lines)) > RING_CONFIG_MAX:
         raise FormatError("history", "has a configuration that is too large")
@@ -566,7 +566,7 @@ def parse_history(record: Record | None) -> GroupHistory | None:
                 )
             case _:
                 return None
-    except (InputError, zlib.error):
+    except InputError, zlib.error:
         return None
 
 

@@ -64,7 +64,7 @@ class HostTargets(Struct, frozen=True, kw_only=True):
                 return None
             for balancer, _ in targets:
                 LoadBalancer.parse(balancer)
-        except (InputError, KeyError, TypeError, ValueError):
+        except InputError, KeyError, TypeError, ValueError:
             return None
         return cls(**location, targets=tuple(targets))
 

@@ -53,7 +53,7 @@ def parse_fact(data: bytes) -> frozenset[BalancerTarget]:
             (str(balancer), str(target))
             for balancer, target in decode_map(data, subject=FACT, limit=RING_FACT_MAX)["targets"]
         )
-    except (InputError, KeyError, TypeError, ValueError):
+    except InputError, KeyError, TypeError, ValueError:
         return frozenset()
 
 

@@ -245,7 +245,7 @@ def get_group_views(
         # Copy the lists, because an earlier census may share them.
         views, serving = [*views], [*serving]
         # Find the indexes at which the member objects differ, without a slow Python loop.
-        for index in compress(count(), map(is_not, cached_members, members)):
+        for index in compress(count(), map(is_not, cached_members, members, strict=False)):
             member = members[index]
             views[index] = get_member_view(member, census)
             serving[index] = member.serving and member.is_reachable

@@ -77,7 +77,7 @@ def parse(line: bytes) -> Entry | None:
             key: str(fields.get(key, ""))
             for key in ("kind", "text", "group", "host", "by", "id", "rollout", "code")
         }
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         return None
     texts["code"] = texts["code"] or legacy_text.classify_event(texts["kind"], texts["text"])
     is_new_instance = fields.get("is_new_instance") is True

@@ -63,7 +63,7 @@ class Session:
         """
         try:
             plain = self._box.decrypt(data)
-        except (CryptoError, ValueError, TypeError):
+        except CryptoError, ValueError, TypeError:
             raise TrustError(ERROR_SUBJECT, "a message was modified in transit") from None
         match decode(plain, thing=ERROR_SUBJECT, limit=JOIN_FRAME_MAX):
             case [str(kind), value]:
@@ -82,7 +82,7 @@ def _create_session(
 def _create_box(private_key: PrivateKey, peer_public_key: bytes) -> Box:
     try:
         return Box(private_key, PublicKey(peer_public_key))
-    except (CryptoError, ValueError, TypeError):
+    except CryptoError, ValueError, TypeError:
         # A low-order public key would make the shared secret predictable.
         raise TrustError(ERROR_SUBJECT, "the peer's key is not valid") from None
 

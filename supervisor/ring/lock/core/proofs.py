@@ -7,7 +7,7 @@ years after the writer has left.
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from supervisor.gossip.keys.identity import PUBLIC_KEY_SIZE, MemberKey, verify
 from supervisor.gossip.messages import Record
 from supervisor.model.lock.grants import Grant
 
-T = TypeVar("T")
 DIGEST_SIZE: Final = 16
 
 
@@ -90,7 +89,7 @@ def get_subject(record: Record) -> bytes:
     return blake2b(encode(record.with_proof(b""))).digest()
 
 
-def parse_canonical(data: bytes, value_type: type[T]) -> T | None:
+def parse_canonical[T](data: bytes, value_type: type[T]) -> T | None:
     """Decode a value, or return None unless `data` is its only encoding.
 
     Other encodings would let any member make copies of a record that displace its history.

@@ -12,7 +12,6 @@ import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 from hypothesis import given
@@ -38,7 +37,6 @@ from tests.support.errors import raises_error
 
 pytestmark = pytest.mark.usefixtures("storage")
 ONLY_SQLITE = pytest.mark.parametrize("storage", ["sqlite"], indirect=True)
-T = TypeVar("T")
 
 
 @asynccontextmanager

@@ -195,7 +195,7 @@ class LabMachines:
                 client.request(method, path, body or None, headers)
                 response = client.getresponse()
                 return response.status, dict(response.getheaders()), response.read()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return None
 
     def check_health(self, instance: Instance, port: int, path: str) -> int | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from steadlib.errors import UnavailableError
 from supervisor import daemon
@@ -22,7 +22,6 @@ from tests.support.supervisor.simulated_host import SimulatedHost
 if TYPE_CHECKING:
     from tests.support.sim.fleet.fleet import Fleet
 
-T = TypeVar("T")
 RESTART_S: Final = 1.0  # The time after which the holder replaces a supervisor that has exited.
 DISK_S: Final = (0.0005, 0.005)
 
@@ -196,7 +195,7 @@ class FleetHost(SimulatedHost):
                 self.fleet.world.after(self.boot_s, self.power_on)
             self._is_rebooting = False
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         loop = self.loops[-1]
         if not self.is_up:
             work.close()

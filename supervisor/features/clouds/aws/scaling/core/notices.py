@@ -110,7 +110,7 @@ def describe_risk(recommendation: str | None) -> str:
         return ""
     try:
         time = datetime.fromisoformat(str(json.loads(recommendation)["noticeTime"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FormatError(
             "rebalance recommendation", f"cannot be read: {recommendation[:200]!r}"
         ) from None
@@ -125,7 +125,7 @@ def _parse_spot_notice(text: str, wall_s: float) -> PendingShutdown | None:
         notice = json.loads(text)
         action, time = str(notice["action"]), str(notice["time"])
         remaining_s = datetime.fromisoformat(time).timestamp() - wall_s
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FormatError("spot notice", f"cannot be read: {text[:200]!r}") from None
     if action not in ("terminate", "stop"):
         return None
