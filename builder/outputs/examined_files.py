@@ -16,6 +16,7 @@ import os
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -226,7 +227,8 @@ class BuildPaths:
     def __init__(self, paths: Sequence[bytes]) -> None:
         self.paths = paths
         # Almost no file contains the common prefix, so one search usually rules out all paths.
-        self._common_prefix = os.path.commonprefix([*paths]) or b""  # noqa: RUF071
+        columns = takewhile(lambda column: len(set(column)) == 1, zip(*paths, strict=False))
+        self._common_prefix = bytes(column[0] for column in columns)
 
     def may_occur_in(self, data: bytes | bytearray, start: int = 0, end: int | None = None) -> bool:
         return contains(data, self._common_prefix, start, end)

@@ -58,7 +58,7 @@ class Request[Reply](Struct, tag_field="command", omit_defaults=True, kw_only=Tr
     def read_reply(cls, value: object) -> Reply:
         """Validate the result that a supervisor has returned for this kind of request."""
         # The reply type is the argument of the generic base class, as in `Request[Reply]`.
-        bases = get_original_bases(cls)
+        bases = (base for ancestor in cls.__mro__ for base in get_original_bases(ancestor))
         reply_type: type[Reply] = next(get_args(base)[0] for base in bases if get_origin(base))
         return from_plain(value, reply_type, thing=f"the reply to `{cls.command_name()}`")
 
