@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.client import HTTPException
 from itertools import count
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 VERSION_HEADER = "X-Version"
@@ -31,6 +32,8 @@ class OrderClient:
             with urlopen(request, timeout=REQUEST_TIMEOUT_S) as response:  # noqa: S310
                 self.version = response.headers.get(VERSION_HEADER, "")
         except (OSError, HTTPException) as error:
+            if isinstance(error, HTTPError):
+                error.close()  # It holds the response.
             self.failures.append(str(error))
             return False
         self.acknowledged.add(number)

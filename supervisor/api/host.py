@@ -15,7 +15,6 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.model.cloud import InstanceLifecycle
 from supervisor.model.groups.census import Census
-from supervisor.model.groups.replacements import Replacements
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.remote_commands.control import RemoteControl
@@ -59,9 +58,6 @@ class Host(HostResources):
 
     def use_data_guard(self, guard: DataGuard) -> None:
         self.data_guard = guard
-
-    def use_replacements(self, replacements: Replacements) -> None:
-        self.state.replacements = replacements
 
     def set_unhealthy_targets(self, targets: frozenset[tuple[str, str]]) -> bool:
         """Record the load balancer targets that other hosts report as unhealthy.

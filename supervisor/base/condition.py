@@ -142,11 +142,7 @@ def seconds_until_tick(period_s: float) -> float:
 
 
 async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
-    """Wait up to `timeout_s` for the event, and return whether it is set.
-
-    This avoids asyncio.wait_for(), which before Python 3.12 loses a cancellation that arrives at
-    the same time as the event. A task that cannot be cancelled would keep its process alive.
-    """
+    """Wait up to `timeout_s` for the event, and return whether it is set."""
     try:
         async with asyncio.timeout(timeout_s):
             await event.wait()

@@ -112,5 +112,8 @@ class HostResources:
     def set_gateway_address(self, ip: str, port: int) -> None:
         self.state.sys = replace(self.sys, http_gateway_ip=ip, http_gateway_port=port)
 
+    def use_replacements(self, replacements: Replacements) -> None:
+        self.state.replacements = replacements
+
     def set_traffic(self, traffic: Traffic) -> None:
         self.state.traffic = traffic

@@ -207,6 +207,9 @@ class Service:
         self.is_unloading = True
         self.send(Event.WANTED_DOWN, UNLOADED_REASON)
 
+    def set_awaiting_way(self, is_awaiting: bool) -> None:
+        self.is_awaiting_way = is_awaiting
+
     def set_loaded(self, loaded: bool) -> None:
         """Set whether the service remains loaded when it is down.
 

@@ -61,6 +61,7 @@ NOT_IN_TABLE = {
     "sup status": "It changes nothing.",
     "plan test": "It changes only a temporary supervisor, and a timeout fails the test.",
     "down": "It waits for running jobs before its change.",
+    "fleet down": "It waits for running jobs before its change.",
     "aws bootstrap": "tests/stead/aws/test_bootstrap.py has its rows, which need real processes.",
     "sup upgrade": "test_upgrade.py has its rows, which need a real holder.",
     "lease recover": "tests/sim/test_departures.py has its rows, which need a lost majority.",

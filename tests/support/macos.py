@@ -74,6 +74,7 @@ def pretend_to_be_macos() -> None:
     for module, names in LINUX_ONLY.items():
         for name in names.split():
             vars(module).pop(name, None)
+    os.process_cpu_count = os.cpu_count
     socket.TCP_KEEPALIVE = 4  # the number of TCP_KEEPIDLE, so that this kernel accepts it
     selectors.DefaultSelector = selectors.PollSelector
     # These modules detected the features of Linux when they were imported.

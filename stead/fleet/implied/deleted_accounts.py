@@ -35,6 +35,7 @@ def _iter_deleted_accounts(inputs: Inputs, completed: FleetFile, name: str) -> I
     paths += [tuple(item.key.split(".")) for item in completed.secret_keys if item.group == group]
     for account, table in (inputs.read_stored(name, ("accounts",)) or {}).items():
         path = ("accounts", account)
-        is_kept = any(other[:2] == path for other in paths) or inputs.is_chosen(name, path)
+        is_in_file = inputs.read_stated(name, path) or any(other[:2] == path for other in paths)
+        is_kept = is_in_file or inputs.is_chosen(name, (*path, "password"))
         if not is_kept and not table.get("disabled"):
             yield account

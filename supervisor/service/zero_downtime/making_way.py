@@ -35,10 +35,10 @@ async def wait_for_way(service: Service) -> bool:
         while names := list_running():
             if not service.machine.should_run:
                 return False
-            service.is_awaiting_way = True
+            service.set_awaiting_way(True)
             service.set_state_reason(f"waiting for {summarize_names(names)} to stop")
             host.sync.notify_services_soon()
             await host.changed.wait_until(lambda: not list_running(), POLL_S)
     finally:
-        service.is_awaiting_way = False
+        service.set_awaiting_way(False)
     return True

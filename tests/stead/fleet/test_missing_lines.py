@@ -82,7 +82,8 @@ def test_an_account_is_deleted_only_if_the_running_server_would_disable_it(disab
     needs = {"pg": PackageNeeds(release="", disables_accounts=disables_accounts)}
     stored = 'accounts.shop.password.secret = "ring:a"\naccounts.blog.password.secret = "ring:b"'
     declaration = replace(declare(parse("shop", "blog")), needs=needs)
-    state = build_ring_state(declaration, {"pg.default": GroupFacts(config=stored)})
+    keys = [["accounts", name, "password"] for name in ("shop", "blog")]
+    state = build_ring_state(declaration, {"pg.default": GroupFacts(config=stored, file_keys=keys)})
 
     complete(parse("shop", "blog"), state)
     with nullcontext() if disables_accounts else pytest.raises(ConflictError):

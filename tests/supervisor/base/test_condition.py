@@ -54,10 +54,7 @@ async def test_wait_for_event_sees_an_event_that_is_already_set() -> None:
 
 @pytest.mark.asyncio
 async def test_cancellation_concurrent_with_the_event_is_not_lost() -> None:
-    """Python 3.11's asyncio.wait_for() loses such a cancellation.
-
-    That once kept a supervisor that should have exited in the cluster as a leader.
-    """
+    """A lost one would keep a supervisor that should have exited in the cluster as a leader."""
     event, rounds = asyncio.Event(), 0
 
     async def wait_repeatedly() -> None:

@@ -16,6 +16,9 @@ from steadlib.linux.procfs import list_own_children
 from supervisor.holder.protocol import StartRequest
 from supervisor.holder.spawn import SpawnError, spawn
 
+# The holder has one thread, but pytest's process may have several.
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+
 
 def make_request(*argv: str) -> StartRequest:
     return StartRequest(argv=list(argv), env={}, cwd="/", log="/dev/null")

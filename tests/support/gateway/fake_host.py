@@ -47,6 +47,7 @@ from supervisor.model.groups.census import Census, GroupMember, Sys
 from supervisor.model.groups.census_cache import CensusCache
 from supervisor.model.groups.config import GroupConfigs
 from supervisor.model.groups.files import RingFiles
+from supervisor.model.groups.replacements import Replacements
 from supervisor.model.lifecycle.events import Check, Event, ServiceEvent, ServiceState
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.messages.ring import DiscoveryStatus
@@ -60,6 +61,7 @@ from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.lock.guard import RingLock
 from supervisor.ring.member import Ring
 from supervisor.ring.remote_commands.control import RemoteControl
+from supervisor.service.data.guard import DataGuard
 from supervisor.service.instance import Service
 from tests.support.supervisor.real_supervisor import install_package
 
@@ -99,6 +101,8 @@ class FakeHost:
     changed: ChangeCondition = field(default_factory=ChangeCondition)
     census_cache: CensusCache = field(default_factory=CensusCache)
     local_timeline: OwnEntries = field(default_factory=OwnEntries)
+    data_guard: DataGuard = field(default_factory=DataGuard)
+    replacements: Replacements = field(default_factory=Replacements)
     group_configs: GroupConfigs = field(init=False)
     group_files: RingFiles = field(init=False)
     leases: Leases = field(init=False)

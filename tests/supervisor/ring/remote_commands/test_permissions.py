@@ -30,6 +30,7 @@ def test_commands_that_expose_host_secrets_are_local_only() -> None:
         "ring snapshot save",
         "ring snapshot restore",
         "config secret store",
+        "fleet depot token",
         "fleet secret compare",
         "fleet secret copy",
         "ring lock pin",
