@@ -71,7 +71,8 @@ TEMPLATE_OPTIONS: Final = {
             metavar="URL",
             help=(
                 "Install a wheel instead of the archive, from https://… or s3://BUCKET/KEY.whl. "
-                "Each new host downloads the dependencies from a package index."
+                "Each new host downloads Python from conda-forge, and the dependencies from a "
+                "package index."
             ),
         ),
         option_spec(

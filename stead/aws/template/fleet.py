@@ -68,8 +68,7 @@ class Image(Struct, frozen=True, kw_only=True):
     parameter: str
     x86_64: str  # The spelling of each architecture in `parameter`.
     arm64: str
-    packages: tuple[str, ...]  # The system packages to install.
-    python: str  # The command that runs Python.
+    ca_bundle: str  # The file with the certificate authorities that the system trusts.
     root_device: str  # The device name of the root volume.
     glibc: str
     user: str  # The user who may use sudo.
@@ -83,8 +82,7 @@ IMAGES: Final = {
         parameter="/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-{}",
         x86_64="x86_64",
         arm64="arm64",
-        packages=("python3.11", "nftables"),
-        python="python3.11",
+        ca_bundle="/etc/pki/tls/certs/ca-bundle.crt",
         root_device="/dev/xvda",
         glibc="2.34",
         user="ec2-user",
@@ -93,8 +91,7 @@ IMAGES: Final = {
         parameter="/aws/service/canonical/ubuntu/server/24.04/stable/current/{}/hvm/ebs-gp3/ami-id",
         x86_64="amd64",
         arm64="arm64",
-        packages=("python3-venv", "nftables"),
-        python="python3",
+        ca_bundle="/etc/ssl/certs/ca-certificates.crt",
         root_device="/dev/sda1",
         glibc="2.39",
         user="ubuntu",

@@ -16,7 +16,7 @@ from stead.aws.template.archive import (
     render_archive_python_path,
 )
 from stead.aws.template.elements import Value
-from stead.aws.template.fleet import HEALTH_PORT, RING_TAG, S3_WHEEL, Fleet
+from stead.aws.template.fleet import HEALTH_PORT, RING_TAG, Fleet
 from stead.aws.template.launch_report import (
     LAUNCH_SCRIPT,
     LAUNCH_UNIT,
@@ -32,6 +32,7 @@ from stead.aws.template.volumes import (
     name_volumes,
     render_mount,
 )
+from stead.aws.template.wheel import SYSTEM_PACKAGES, render_wheel_install
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError
 
@@ -41,22 +42,6 @@ OPERATORS_FILE: Final = "/etc/stead/operators"
 KEY_FILE: Final = "/etc/stead/keys/{}.pub"
 INSTALL_DIR: Final = "/opt/stead"
 USER_DATA_MAX: Final = 16_384  # The size limit in bytes, before base64 encoding.
-CREATE_VENV: Final = """\
-#!/bin/sh
-# Installs Stead and starts it. Safe to repeat; output of the first time: /var/log/cloud-init-output.log
-set -eu
-[ -x {stead}/bin/pip ] || {python} -m venv {stead}
-"""  # noqa: E501
-FETCH_WHEEL: Final = """\
-cat > /run/fetch-wheel <<'END'
-import botocore.session
-client = botocore.session.get_session().create_client("s3", region_name="${{AWS::Region}}")
-with open("/run/{file}", "wb") as out:
-    out.write(client.get_object(Bucket="{bucket}", Key="{key}")["Body"].read())
-END
-retry {stead}/bin/pip install --quiet botocore
-retry {stead}/bin/python /run/fetch-wheel
-"""
 IMPORT_KEYS: Final = """\
 for key in {files}; do {stead}/bin/stead origin key import < "$key"; done
 """
@@ -67,17 +52,9 @@ def render_install_script(fleet: Fleet, *extras: str) -> str:
 
     `extras` applies only to a wheel, because the archive includes all extras.
     """
-    if not fleet.wheel:
-        return render_archive_install(fleet, INSTALL_DIR)
-    text = CREATE_VENV.format(stead=INSTALL_DIR, python=fleet.os_image.python) + RETRY_FUNCTION
-    source = fleet.wheel
-    if match := S3_WHEEL.fullmatch(fleet.wheel):
-        bucket, key = match.groups()
-        file_name = key.rpartition("/")[2]
-        source = f"file:///run/{file_name}"
-        text += FETCH_WHEEL.format(stead=INSTALL_DIR, bucket=bucket, key=key, file=file_name)
-    all_extras = ",".join(("aws", *extras))
-    return text + f"retry {INSTALL_DIR}/bin/pip install --quiet 'stead[{all_extras}] @ {source}'\n"
+    if fleet.wheel:
+        return render_wheel_install(fleet, INSTALL_DIR, extras)
+    return render_archive_install(fleet, INSTALL_DIR)
 
 
 def render_python_path(fleet: Fleet) -> str:
@@ -177,7 +154,7 @@ def build_cloud_config(fleet: Fleet, script: str, **files: str) -> CloudConfig:
     ]
     packages: PackageSettings = {}
     if fleet.wheel:
-        packages = {"package_update": True, "packages": list(fleet.os_image.packages)}
+        packages = {"package_update": True, "packages": list(SYSTEM_PACKAGES)}
     return {**packages, "write_files": write_files, "runcmd": [[INSTALL_SCRIPT_PATH]]}
 
 

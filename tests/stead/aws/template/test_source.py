@@ -52,7 +52,7 @@ def test_archive_install_needs_no_system_python_or_package_index() -> None:
         for text in (render_host_user_data(fleet), render_depot_user_data(fleet)):
             assert not [
                 word
-                for word in ("pip", "venv", "python3.11", "package_update", "botocore")
+                for word in ("pip", "venv", "mamba", "package_update", "botocore")
                 if word in text
             ]
             assert len(text.encode()) < USER_DATA_MAX / 2, "too little space is left for --file"

@@ -17,11 +17,7 @@ from stead.aws.template.endpoints import list_required_services
 from stead.aws.template.fleet import Fleet
 from stead.aws.template.roles import READ_ACTIONS, UNSCOPED_ACTIONS, build_host_statements
 from stead.aws.template.stack import build_fleet_template
-from stead.aws.template.user_data import (
-    render_host_script,
-    render_host_user_data,
-    render_install_script,
-)
+from stead.aws.template.user_data import render_host_script, render_host_user_data
 from stead.aws.template.yaml_text import render_yaml
 from stead.fleet.aws_roles import AwsRole
 from steadlib.errors import LimitError, UsageError
@@ -507,28 +503,6 @@ def test_scripts_have_valid_shell_syntax(name):
             ["sh", "-n"], input=script, text=True, capture_output=True, check=False
         )
         assert (result.returncode, result.stderr) == (0, "")
-
-
-def test_installation_retries_pip_and_is_idempotent(tmp_path):
-    """Python and pip are stubs, and the first two pip calls fail."""
-    log = tmp_path / "log"
-    script = (
-        render_install_script(FLEETS["plain"])
-        .replace("/opt/stead", str(tmp_path / "stead"))
-        .replace("python3.11", str(tmp_path / "python"))
-    )
-    pip = f'#!/bin/sh\necho "pip $*" >> {log}\n[ $(wc -l < {log}) -gt 3 ]\n'
-    (tmp_path / "python").write_text(
-        f"#!/bin/sh\necho \"python $*\" >> {log}\nmkdir -p $3/bin\ncat > $3/bin/pip <<'END'\n"
-        f"{pip}END\nchmod +x $3/bin/pip\n"
-    )
-    (tmp_path / "python").chmod(0o755)
-    for _ in range(2):
-        subprocess.run(["sh", "-c", f"sleep() {{ :; }}\n{script}"], check=True)
-    venv_call, *pip_calls = log.read_text().splitlines()
-    assert venv_call == f"python -m venv {tmp_path / 'stead'}"
-    # The first run needs three attempts, and the second run needs one.
-    assert pip_calls == [f"pip install --quiet stead[aws] @ {WHEEL}"] * 4
 
 
 def test_https_is_open_before_http_redirects_to_it():
