@@ -17,6 +17,9 @@ jobs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - id: list
         run: |
           python3 - >>"$GITHUB_OUTPUT" <<'END'
@@ -31,7 +34,7 @@ jobs:
     # Test hosts are built from Debian's packages, and need namespaces, cgroups and overlay mounts.
     # An overlay's layers cannot be on the container's own overlay, so they are kept in volumes.
     container:
-      image: golang:bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --cgroupns=host --shm-size=2g --volume /tmp --volume /cache
     timeout-minutes: 300
     strategy:
@@ -47,6 +50,10 @@ jobs:
         with:
           fetch-depth: 0 # The compatibility tests run earlier releases from the history.
           persist-credentials: false
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+          cache: false
       - run: git config --system --add safe.directory '*'
       - run: .ci/install
       - run: apt-get install -y -qq autoconf automake cmake default-jdk-headless maven ruby
@@ -75,6 +82,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - run: make release ARCHITECTURES='x86_64 aarch64' COMPRESSION=fast
       - if: ${{ !cancelled() && matrix.runner == 'ubuntu-24.04' }}
         run: .venv/bin/python -m tests.support.obtainable
@@ -91,7 +101,10 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: pipx install .
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
+      - run: pipx install --python python3.15 .
       - name: Create an SSH login
         run: |
           sudo apt-get update -qq
@@ -113,7 +126,7 @@ jobs:
 
   go-vulnerabilities:
     runs-on: ubuntu-24.04
-    container: golang:bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 20
     strategy:
       fail-fast: false
@@ -144,12 +157,15 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       # Lock files can pin different versions of a package, so each is checked separately.
       - run: |
           status=0
           for lock in requirements/*.lock; do
             echo "$lock"
-            pipx run pip-audit==2.10.1 --strict --disable-pip --require-hashes -r "$lock" || status=1
+            pipx run --python python3.15 pip-audit==2.10.1 --strict --disable-pip --require-hashes -r "$lock" || status=1
           done
           exit "$status"
 
@@ -160,6 +176,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - run: make .venv/.ready
       - run: |
           curl --fail --silent --show-error --create-dirs --output 'advisories/#1.zip' \

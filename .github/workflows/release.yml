@@ -24,6 +24,9 @@ jobs:
             echo "::error::This workflow must run on the tag v$version, not on $GITHUB_REF."
             exit 1
           fi
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - run: make .venv/.ready
       - name: Import the keys
         env:

@@ -26,11 +26,14 @@ jobs:
         shell: bash # This enables pipefail.
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - name: Install Stead
         env:
           SOURCE: ${{ vars.STEAD_SOURCE }}
         run: |
-          pipx install "$SOURCE"
+          pipx install --python python3.15 "$SOURCE"
           echo "STEAD_ROOT=$RUNNER_TEMP/stead" >>"$GITHUB_ENV"
       - name: Update the locks
         run: stead plan pin --all | tee "$RUNNER_TEMP/report"

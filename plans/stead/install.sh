@@ -59,7 +59,7 @@ install_archive() {
 
 install_wheel() {
   if has uv; then
-    UV_TOOL_BIN_DIR=$bin uv tool install --quiet --reinstall "$work"/stead-*.whl
+    UV_TOOL_BIN_DIR=$bin uv tool install --quiet --reinstall --python 3.15 "$work"/stead-*.whl
   elif has pipx; then
     PIPX_BIN_DIR=$bin pipx install --force "$work"/stead-*.whl
   else
