@@ -1,7 +1,7 @@
 module short-links
 
-go 1.23
+go 1.27.0
 
-require go.etcd.io/bbolt v1.4.3
+require go.etcd.io/bbolt v1.5.1
 
-require golang.org/x/sys v0.29.0 // indirect
+require golang.org/x/sys v0.51.0 // indirect
