@@ -1,5 +1,6 @@
 # Each target creates the virtual environment that it needs. `make help` lists the targets.
-PYTHON ?= python3
+# A system's own python3 is often too old, and a newer one is installed beside it.
+PYTHON ?= $(shell command -v python3.15 || echo python3)
 VENV   := .venv
 BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready

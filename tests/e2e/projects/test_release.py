@@ -6,6 +6,7 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -174,7 +175,7 @@ def test_tutorial_works_on_debian_with_system_python(
 def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     lab: Lab, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """The laptop has no release, no Go and no pip, and its Python is Debian's own.
+    """The laptop has no release, no Go and no pip, and has a newer Python beside Debian's own.
 
     It shares the downloads and the compiler cache of the other tests, but not their bundles.
     """
@@ -190,9 +191,10 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     cache = release_builds.COMPILER_CACHE / "stead"
     for directory in (home, bundles, cache):
         directory.mkdir(parents=True, exist_ok=True)
-    system = debian.minimal_system(*MINIMAL_LAPTOP)
+    system, python = debian.minimal_system(*MINIMAL_LAPTOP), Path(sys.executable).resolve()
     laptop = [
         *create_debian_laptop(system, tmp_path_factory.mktemp("laptop"), tmp_path),
+        *("--ro-bind", python.parents[1], python.parents[1]),
         *("--bind", cache, home / ".cache/stead"),
         *("--bind", bundles, home / ".cache/stead/bundles"),
         *("env", "-u", "XDG_CACHE_HOME", "-u", "XDG_DATA_HOME", "-u", "XDG_STATE_HOME"),
@@ -211,7 +213,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
         assert result.returncode == 0, result.stdout + result.stderr
         return result.stdout
 
-    run("pipx", "install", f"git+file://localhost{repository}", cwd=home)
+    run("pipx", "install", f"--python={python}", f"git+file://localhost{repository}", cwd=home)
     create_application, _ = parse_shell_blocks(OWN_HOSTS_TUTORIAL.read_text())[0]
     run("sh", "-ec", create_application, cwd=home)
     up = ("stead", "up", f"--host={host}", "--domain=hello.test", "--certificates=internal")
