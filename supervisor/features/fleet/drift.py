@@ -39,6 +39,7 @@ from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.starts import Start, judge_start
 from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.replacements import is_data_returning
 from supervisor.features.fleet.service_observer import is_about_to_change
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.lock.scopes import FLEET_KEY
@@ -176,7 +177,8 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
             text = _describe_return(view, progress)
             yield obstacle or Finding(Kind.UNDOING, text, group, _hint(group))
         elif change.is_withdrawn(progress):
-            if not view.is_stopped(ServiceGroup.parse(group)):
+            parsed = ServiceGroup.parse(group)
+            if not view.is_stopped(parsed) or is_data_returning(view, parsed.service):
                 yield Finding(Kind.UNDOING, "is being withdrawn", group, _hint(group))
         elif progress.is_passed:  # It is done, or has no hosts to wait for.
             continue

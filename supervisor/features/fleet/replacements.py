@@ -99,28 +99,40 @@ def _has_started(member: FleetHost, name: str, serving_hosts: Collection[str]) -
     return state in (Convergence.STOPPED, Convergence.MANUAL)  # An operator has decided.
 
 
+def is_data_returning(view: FleetView, name: str) -> bool:
+    """Return whether the service whose data a withdrawn one has taken has yet to serve again."""
+    data = view.declaration.data.get(name)
+    for item in view.replacements:
+        if item.successor == name and data is not None and data.source == item.former:
+            spec = parse_spec(item.retained.spec)
+            return (
+                spec.should_run and not spec.is_job and not _list_serving_hosts(view, item.former)
+            )
+    return False
+
+
 def undo_data_renames(view: FleetView) -> Declaration:
-    """Return the declaration, in which the data of a withdrawn service has its former name."""
+    """Return the declaration, in which the data of a withdrawn service has its former place."""
     declaration = view.declaration
     for item in view.replacements:
         data = declaration.data.get(item.successor)
         if item.is_withdrawn and data is not None and data.source == item.former:
-            services = dict(declaration.services)
-            successor = services.pop(item.successor)
-            services[item.former] = _restore(declaration, item, successor)
-            settings = declaration.data | {item.former: replace(data, source=item.successor)}
-            del settings[item.successor]
-            declaration = replace(declaration, services=services, data=settings)
+            services, settings = dict(declaration.services), dict(declaration.data)
+            del services[item.successor], settings[item.successor]
+            settings[item.former] = replace(data, source=item.successor)
+            declaration = _restore(replace(declaration, services=services, data=settings), item)
     return declaration
 
 
-def _restore(
-    declaration: Declaration, item: Replacement, successor: DeclaredService
-) -> DeclaredService:
-    """Return the former service. If its role was renamed with it, it has the successor's."""
-    roles = item.retained.roles
-    has_hosts = any(set(roles).intersection(host.roles) for host in declaration.hosts.values())
-    return DeclaredService(item.retained.spec, roles if has_hosts else successor.roles)
+def _restore(declaration: Declaration, item: Replacement) -> Declaration:
+    """Add the former service on the hosts that it had, whose roles the file may have changed."""
+    retained, role = item.retained, f"former {item.former}"
+    hosts = {
+        key: replace(host, roles=(*host.roles, role)) if host.member_id in retained.hosts else host
+        for key, host in declaration.hosts.items()
+    }
+    service = DeclaredService(retained.spec, (role,) if retained.hosts else retained.roles)
+    return replace(declaration, hosts=hosts, services=declaration.services | {item.former: service})
 
 
 def _iter_renames(document: Document) -> Iterator[Rename]:

@@ -50,7 +50,9 @@ FAILURES = {
         Expected("unhealthy", "web.default", ["h2"], "stead --on h2 why web", "503")
     ],
     failures.fail_backup: [
-        Expected("backup problem", "db.default", ["h1", "h2"], "stead backup --service db", "403")
+        Expected(
+            "backup problem", "db.default", ["h1", "h2", "h3"], "stead backup --service db", "403"
+        )
     ],
     failures.lose_depot: [Expected("depot lost", "", [], "stead apply", "depot.example.org")],
 }

@@ -71,6 +71,7 @@ class RetainedService(Struct, frozen=True, omit_defaults=True):
     spec: str
     roles: tuple[str, ...]
     successors: tuple[str, ...] = ()  # The services that need its ports or its data.
+    hosts: tuple[str, ...] = ()  # If it has successors, the IDs of the listed hosts that had it.
 
 
 class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -52,8 +52,8 @@ def find_removals(
     `successors` has the services that need the ports or the data of each one that hosts lose.
     """
     services = {
-        name: RetainedService(service.spec, service.roles, tuple(successors.get(name, ())))
-        for name, service in old.services.items()
+        name: _retain(old, name, successors.get(name, ()))
+        for name in old.services
         if _loses_hosts(name, old, new)
     }
     keys = list(old.origin_keys)
@@ -68,6 +68,13 @@ def find_removals(
         {name: services[name] for name in sorted(services)},
         tuple(key for key in dict.fromkeys(keys) if key not in new.origin_keys),
     )
+
+
+def _retain(old: Declaration, name: str, successors: Sequence[str]) -> RetainedService:
+    service = old.services[name]
+    hosts = (host for host in old.hosts.values() if set(host.roles).intersection(service.roles))
+    member_ids = tuple(sorted(host.member_id for host in hosts)) if successors else ()
+    return RetainedService(service.spec, service.roles, tuple(successors), member_ids)
 
 
 def _follow_successors(
@@ -85,6 +92,7 @@ def _unite(service: RetainedService, other: RetainedService) -> RetainedService:
         service,
         roles=tuple(sorted({*service.roles, *other.roles})),
         successors=tuple(sorted({*service.successors, *other.successors})),
+        hosts=tuple(sorted({*service.hosts, *other.hosts})),
     )
 
 

@@ -179,6 +179,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
         holders: The IDs of the members that have the current data.
         backup_host: The ID of the member that makes the backups, if it is reachable.
         separate_hosts: The IDs of the reachable members that each back up their own data.
+        failing_hosts: Those of them whose backups have a problem.
         place: Where the backups are stored, or "" if there are none.
         emptied_on: The names of the hosts on which it runs, although all of its files are gone.
         problem: Why the data or its backups cannot be relied on, or "".
@@ -191,6 +192,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     holders: list[str] = []
     backup_host: str = ""
     separate_hosts: list[str] = []
+    failing_hosts: list[str] = []
     place: str = ""
     saved: float = 0.0
     tested: float = 0.0

@@ -168,11 +168,13 @@ class Observer:
 
     def _observe_backups(self) -> Iterator[Observation]:
         for status in self._evidence.data:
-            if status.problem:
+            if not status.problem:
+                continue
+            for member_id in status.failing_hosts or [status.backup_host]:
                 yield Observation(
                     kind=ProblemKind.BACKUP,
                     group=self._groups.get(status.service, status.service),
-                    host=self._name_member(status.backup_host),
+                    host=self._name_member(member_id),
                     reason=status.problem,
                     next_step=f"fix the cause, and run stead backup --service {status.service}",
                 )

@@ -126,7 +126,11 @@ class DataKeeper(HostPart, DataGuard):
 
     def list_transfers(self) -> list[str]:
         """Return the services whose data this host is restoring or moving."""
-        return sorted(name for name, data in self._services.items() if data.is_transferring)
+        return sorted(
+            name
+            for name, data in self._services.items()
+            if data.is_transferring or self._records.get(name).must_switch
+        )
 
     async def run(self) -> None:
         host = self._host
@@ -223,6 +227,7 @@ class DataKeeper(HostPart, DataGuard):
             holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
             separate_hosts=separate_hosts,
+            failing_hosts=[key for key in separate_hosts if problems[key]],
             place=view.backup_place,
             saved=last.state.saved if last else 0.0,
             tested=last.state.tested if last else 0.0,
