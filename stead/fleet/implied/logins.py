@@ -115,6 +115,14 @@ def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
             f"sets {kind}.literal_password, which counts only in a package",
             next="move the key to the plan's default.toml",
         )
+    if is_implied and declared.ignores_password and not inputs.is_serving(name):
+        raise ConfigError(
+            inputs.locate(name),
+            f"gets the address of {server} but not its password, so the server would refuse it",
+            next=f'add the variable that it reads, such as PASSWORD = "{kind}.password", to '
+            f'[connections] in its plan; if it can use none, add literal_password = "" to [{kind}] '
+            "in the plan's default.toml",
+        )
     default_names = declared.user, declared.database
     if is_implied:
         default_names = _choose_default_names(inputs, name, kind)

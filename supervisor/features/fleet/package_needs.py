@@ -103,12 +103,19 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
         has_literal=login.literal is not None,
         literal=login.literal,
         has_database_key="database" in table,
+        ignores_password=login.literal is None and _ignores_password(release, kind),
     )
 
 
 def _has_connections(release: ReleaseSettings) -> bool:
     """Return whether the plan passes logins on through [connections], not its own templates."""
     return "connections" in loads(release.metadata.service or "", thing="service.toml")
+
+
+def _ignores_password(release: ReleaseSettings, kind: str) -> bool:
+    """Return whether the plan refers to a server's address, but nowhere to its password."""
+    used = set(re.findall(rf"""[{{"'.]{kind}\.(\w+)[}}"' ]""", release.metadata.manifest))
+    return _has_connections(release) and "host" in used and used.isdisjoint({"url", "password"})
 
 
 def _reads_name(release: ReleaseSettings, kind: str, reference: str, key: str) -> bool:

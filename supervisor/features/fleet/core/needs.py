@@ -17,6 +17,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         may_rename_user, may_rename_database: Whether the application reads the name from its
             configuration, so that the fleet can choose another one.
         has_database_key: Whether it declares a database. Otherwise, that has the user's name.
+        ignores_password: Whether its [connections] pass the address on, but no password.
         has_literal: Whether the application holds the password itself.
         literal: That password, or None if it is not known. The declaration never has it.
     """
@@ -26,6 +27,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     may_rename_user: bool = False
     may_rename_database: bool = False
     has_database_key: bool = False
+    ignores_password: bool = False
     has_literal: bool = False
     literal: str | None = None
 
