@@ -1,6 +1,6 @@
 module private-network
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/vishvananda/netlink v1.3.1
