@@ -62,7 +62,8 @@ def test_a_mirror_must_serve_the_pinned_go_toolchain(tmp_path: Path) -> None:
     (mirror / f"{version}.mod").write_text(f"module {module}\n")
     with zipfile.ZipFile(mirror / f"{version}.zip", "w") as archive:
         archive.writestr(name, program)
-    environ = {**os.environ, "GOPROXY": tmp_path.as_uri()}
+    # Go otherwise looks up every toolchain in its checksum database, even one that go.sum lists.
+    environ = {**os.environ, "GOPROXY": tmp_path.as_uri(), "GOSUMDB": "off"}
 
     def provide(content: bytes) -> Path:
         """Download the toolchain, pinned to the checksum of a `go` program with this content."""
