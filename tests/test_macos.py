@@ -112,3 +112,24 @@ workshop.build(workshop.plan(sys.argv[2]))
     plan = 'package = { name = "web", version = "1" }\nsteps.install = \'touch "$out/a"\''
     (home := tmp_path / "My Home").mkdir()
     subprocess.run([sys.executable, "-c", script, home, plan], cwd=PROJECT, check=True)
+
+
+def test_the_host_bundle_is_built_with_the_running_python_and_its_pip(tmp_path: Path) -> None:
+    script = """
+import pathlib, subprocess, sys
+from tests.support.macos import pretend_to_be_macos
+from stead.bundle.archive import BundleRequest, provide_build_tools
+from hart.target import Target
+
+pretend_to_be_macos()
+home = pathlib.Path(sys.argv[1])
+request = BundleRequest(target=Target.AARCH64_LINUX, release="", packages=["stead"])
+environ = provide_build_tools(request, home / "cache", home / "work")
+subprocess.run("pip3 --version && python3 -VV", shell=True, env=environ, check=True)
+"""
+    (home := tmp_path / "My Home").mkdir()
+    output = subprocess.check_output([sys.executable, "-c", script, home], cwd=PROJECT, text=True)
+    pip_line, python_line = output.splitlines()
+    assert str(home / "work") in pip_line
+    assert python_line == f"Python {sys.version}"
+    assert not (home / "cache").exists()  # Nothing was downloaded.

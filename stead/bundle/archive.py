@@ -34,7 +34,7 @@ from hart.keys.cache import KeyCache
 from hart.keys.format import generate_signing_pair, revision_at
 from hart.root import Root
 from hart.target import Target
-from stead.bundle import go_toolchain, parts, tools
+from stead.bundle import go_toolchain, own_python, parts, tools
 from stead.bundle.cache import lock_cache, mark_used
 from stead.bundle.release_number import SOURCE_DIR
 from steadlib.about import PACKAGE_DIRS
@@ -90,6 +90,10 @@ class BundleRequest(Struct, frozen=True, kw_only=True):
         return self.allows_prebuilt and bool(tools.read_pins("restic", self.target))
 
     @property
+    def needs_python(self) -> bool:
+        return "stead" in self.packages
+
+    @property
     def needs_go(self) -> bool:
         without_go = {"stead", "backup"} if self.has_prebuilt_restic else {"stead"}
         return not without_go.issuperset(self.packages)
@@ -109,9 +113,13 @@ def choose_target(architecture: str) -> Target:
     )
 
 
-def check_preconditions(cache_dir: Path, *, needs_go: bool = True) -> None:
+def check_preconditions(
+    cache_dir: Path, *, needs_go: bool = True, needs_python: bool = True
+) -> None:
     """Raise an error if this machine cannot build bundles. This takes less than a second."""
     tools.find_machine()
+    if needs_python and sys.platform == "darwin":
+        own_python.check_interpreter()
     make_dirs(cache_dir)
     advice = "set XDG_CACHE_HOME, or CACHE for make release, to a directory on another file system"
     file_system = os.statvfs(cache_dir)
@@ -152,7 +160,7 @@ def build_archive(request: BundleRequest, destination: Path, cache_dir: Path, lo
     link_caches(root, build_cache, request.packages)
     step_count = len(request.packages) + 2
     with report_step(1, step_count, "fetching the tools"):
-        environ = provide_build_tools(request, cache_dir)
+        environ = provide_build_tools(request, cache_dir, work_dir)
         plans = stage_plans(request, work_dir, build_cache / "src")
     keys = request.keys or KeyCache(root.keys)
     if request.keys is None:
@@ -199,8 +207,8 @@ def stage_plans(request: BundleRequest, work_dir: Path, download_dir: Path) -> d
     return plans
 
 
-def provide_build_tools(request: BundleRequest, cache_dir: Path) -> dict[str, str]:
-    """Return an environment whose PATH begins with the pinned tools that a build needs."""
+def provide_build_tools(request: BundleRequest, cache_dir: Path, work_dir: Path) -> dict[str, str]:
+    """Return an environment whose PATH begins with the tools that a build needs."""
     environ = {
         name: value for name, value in os.environ.items() if not IGNORED_VARIABLES.fullmatch(name)
     }
@@ -211,7 +219,9 @@ def provide_build_tools(request: BundleRequest, cache_dir: Path) -> dict[str, st
 
     build_cache, target = get_build_cache_dir(cache_dir), tools.find_machine()
     tools_dir, download_dir = build_cache / "tools", build_cache / "src"
-    if "stead" in request.packages:
+    if request.needs_python and sys.platform == "darwin":
+        add_to_path(own_python.create_environment(work_dir / "own-python", environ))
+    elif request.needs_python:
         add_to_path(tools.provide_tool("python", target, tools_dir, download_dir))
     if request.needs_go:
         with lock_cache(cache_dir, "go"):

@@ -20,7 +20,9 @@ def check_bundle(architecture: str, release: str, part: str = parts.BASE) -> Non
     """Raise an error if a part is not cached and this machine cannot build it."""
     request = _build_request(architecture, release, part)
     if not _locate_bundle(request).exists():
-        archive.check_preconditions(get_cache_dir(), needs_go=request.needs_go)
+        archive.check_preconditions(
+            get_cache_dir(), needs_go=request.needs_go, needs_python=request.needs_python
+        )
 
 
 def find_cached(architecture: str, release: str, part: str) -> tuple[Path, str] | None:

@@ -107,6 +107,7 @@ def copy_runtime(python_dir: Path, destination: Path) -> None:
     """Copy the parts of an interpreter that hosts need, without running it."""
     stdlib_dir = find_standard_library(python_dir)
     shutil.copytree(stdlib_dir, destination / "lib" / stdlib_dir.name, ignore=select_excluded)
+    shutil.rmtree(destination / "lib" / stdlib_dir.name / "profiling/sampling")  # It has 1 MiB.
     for name in ("share/licenses", "share/zoneinfo"):
         shutil.copytree(python_dir / name, destination / name)
     (destination / "bin").mkdir()

@@ -4,8 +4,8 @@ The simulation removes the Linux-only names from the standard library and the C 
 /proc. The single argument `--import-all` imports the module of every command instead of running
 one, and `-m MODULE` runs a module. The processes that build the host bundle are simulated too.
 
-Other programs, such as the shell, Go and the pinned Python, are still those for Linux, and the file
-system still distinguishes case.
+Other programs, such as the shell, Go and the Python that runs pip, are still those for Linux, and
+the file system still distinguishes case.
 """
 
 from __future__ import annotations

@@ -32,7 +32,8 @@ IMAGE_PLAN = '[package]\nname = "web"\nversion = "1"\n[image]\narchive = "image.
 def iter_checks(cache: Path) -> Iterator[tuple[str, Callable[[], object]]]:
     for machine in tools.MACHINES:
         for tool in ("python", "go", "restic"):
-            if tool != "restic" or tools.read_pins(tool, machine):  # Otherwise, it is compiled.
+            # Without a pin, restic is compiled, and Python is the one that runs Stead.
+            if tool == "go" or tools.read_pins(tool, machine):
                 download = partial(tools.provide_tool, tool, machine, cache, cache)
                 yield f"conda-forge: the bundle's {tool} for {machine}", download
     context = FetchContext(plan_dir=cache, cache=cache, environ=os.environ)

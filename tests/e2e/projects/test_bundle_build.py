@@ -16,7 +16,7 @@ from builder.plan.source import LockSource
 from builder.source.lock_files.locked import fetch_locked_packages
 from builder.source.scheme import FetchContext
 from hart.target import Target, host_target
-from stead.bundle import archive, tools
+from stead.bundle import archive, own_python, tools
 from tests.support import release_builds
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -47,8 +47,8 @@ def _downloads(tmp_path: Path) -> None:
         release_builds.run_release_script(PROJECT, tmp_path / "release")
     for name, sha256 in tools.read_pins("restic", host_target()).items():
         download_package(name, sha256, build_cache / "src", os.environ)
-    request = archive.BundleRequest(target=host_target(), release="", packages=["stead"])
-    environ = archive.provide_build_tools(request, cache_dir)
+    python_dir = own_python.create_environment(tmp_path / "own-python", os.environ)
+    environ = {**os.environ, "PATH": f"{python_dir}/bin:{os.environ['PATH']}"}
     context = FetchContext(plan_dir=archive.PLAN_DIR, cache=build_cache / "src", environ=environ)
     with patch("builder.source.lock_files.python.host_target", lambda: Target.AARCH64_DARWIN):
         fetch_locked_packages(LockSource(path="requirements.txt"), context.plan_dir, context, print)
