@@ -351,4 +351,5 @@ def test_three_hosts_replicate_synchronously_from_the_start_or_else_get_a_warnin
 @pytest.mark.parametrize(("login", "code"), [("", 3), ('literal_password = ""', 12)])
 def test_a_client_that_would_not_get_its_password_is_refused(fleet, login, code):
     publish_client(fleet, "shop", login, connections='HOST = "postgresql.host"')
-    apply(fleet, build_file(declare("shop")), "--dry-run", code=code)
+    text = build_file(declare("shop"), server=declare("postgresql", "isolate = true", role="db"))
+    apply(fleet, text, "--dry-run", code=code)
