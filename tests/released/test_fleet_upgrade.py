@@ -7,6 +7,7 @@ upgrade some of its hosts, and then call `fleet.apply`.
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 
@@ -56,6 +57,11 @@ def read_web_starts(fleet: Fleet) -> dict[str, list[str]]:
     }
 
 
+def list_steps(plan: CompletedProcess[str]) -> list[tuple[str, list[str]]]:
+    """Return the subject of each step, with the hosts on which it restarts a service."""
+    return [(step["subject"], step["hosts"]) for step in json.loads(plan.stdout)["steps"]]
+
+
 def read_databases(fleet: Fleet) -> list[object]:
     return [state for (_, service), state in fleet.read_instances().items() if service == "db"]
 
@@ -82,9 +88,11 @@ def test_an_upgrade_restarts_nothing_and_the_file_still_applies(fleet: Fleet) ->
     for name in SERVICES:
         # The rejected change is drift, but it needs no step.
         plan = fleet.apply(REJECTED_FILE, "--dry-run", "--json", on=name, code=EXIT_DIFFERS)
-        assert json.loads(plan.stdout)["steps"] == []
-    fleet.apply(REJECTED_FILE, code=ServiceError.exit_code)
+        assert list_steps(plan) == [("defaults", [])]
     assert matches(fleet.read_status()["history"], history)  # A later version may add keys.
+    fleet.apply(REJECTED_FILE, code=ServiceError.exit_code)
+    assert len(fleet.read_status()["history"]) == len(history) + 1
+    assert list_steps(fleet.apply(REJECTED_FILE, "--dry-run", "--json", code=EXIT_DIFFERS)) == []
     assert fleet.read_instances() == instances
 
 
@@ -93,13 +101,12 @@ def test_a_host_with_the_old_version_keeps_serving_until_its_upgrade(fleet: Flee
     instances, starts = fleet.read_instances(), read_web_starts(fleet)
     history = fleet.read_status()["history"]
 
-    for name, client in (("h1", CURRENT), ("h3", CURRENT), ("h3", RELEASE)):
-        fleet.apply(REJECTED_FILE, on=name, client=client, code=ServiceError.exit_code)
-    refusal = fleet.apply(
-        CHANGED_FILE, "--yes", on="h3", client=CURRENT, code=ConflictError.exit_code
-    )
-    assert "too old" in refusal.stderr
+    fleet.apply(REJECTED_FILE, on="h3", client=RELEASE, code=ServiceError.exit_code)
+    for file in (REJECTED_FILE, CHANGED_FILE):  # The unchanged file would get the new defaults.
+        refusal = fleet.apply(file, "--yes", on="h3", client=CURRENT, code=ConflictError.exit_code)
+        assert "too old" in refusal.stderr
     assert fleet.read_status()["history"] == history
+    fleet.apply(REJECTED_FILE, on="h1", client=CURRENT, code=ServiceError.exit_code)
     assert fleet.read_instances() == instances
 
     result = fleet.apply(CHANGED_FILE, "--yes", "--wait=90", code=UnavailableError.exit_code)
@@ -123,9 +130,9 @@ def test_the_old_command_line_changes_an_upgraded_fleet(fleet: Fleet) -> None:
     assert {lines[-1] for lines in read_web_starts(fleet).values()} == {"changed 1024"}
     assert read_databases(fleet) == databases
     until_matching(fleet)
-    for client in (RELEASE, CURRENT):
-        plan = fleet.apply(CHANGED_FILE, "--dry-run", "--json", client=client)
-        assert json.loads(plan.stdout)["steps"] == []
+    assert list_steps(fleet.apply(CHANGED_FILE, "--dry-run", "--json", client=RELEASE)) == []
+    plan = fleet.apply(CHANGED_FILE, "--dry-run", "--json", code=EXIT_DIFFERS)
+    assert list_steps(plan) == [("defaults", [])]
 
 
 def test_reverting_the_rejected_change_restarts_nothing(fleet: Fleet) -> None:

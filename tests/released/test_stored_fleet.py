@@ -90,7 +90,8 @@ def test_a_stored_fleet_starts_and_its_file_changes_nothing(file: Path, tmp_path
                 for change in step["changes"]
             ]
             assert changes == [("db", "separate-data"), ("web", "separate-data")]
-            assert [step["hosts"] for step in plan["steps"]] == [[], []]
+            restarts = {step["subject"]: step["hosts"] for step in plan["steps"]}
+            assert restarts == {"defaults": [], "db": [], "web": []}
 
         run(roots["h1"], "apply", str(completed), code=ServiceError.exit_code)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -20,6 +21,8 @@ from tests.support.paths import PROJECT
 RECORDINGS_DIR = PROJECT / "tests/released"
 RELEASES = sorted(path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("surface-*.jsonl"))
 FIRST = "79fb560"  # This release supports neither Stead's package format nor rollout alarms.
+NEEDS_PIDFD = (FIRST, "6e80becf")
+PIDFD_SITE = Path(__file__).with_name("pidfd_site.py")
 STEAD = ("-P", "-c", "import stead; stead.main()")  # -P ignores the current directory.
 GIT = ("git", "-C", str(PROJECT))
 # Releases up to ef783e63 have `stead.py` instead of the packages `stead` and `steadlib`.
@@ -47,6 +50,8 @@ def extract_release(release: str, directory: Path) -> Path:
     )
     # The bytecode stays valid because the copy keeps the modification times.
     subprocess.run(["cp", "-a", cached / release, directory], check=True)
+    if release in NEEDS_PIDFD:
+        shutil.copy(PIDFD_SITE, directory / release / "sitecustomize.py")
     return directory / release
 
 
