@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ from click.core import ParameterSource
 from hart.toml import dumps
 from stead.environments import FLEET_FILE
 from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
+from stead.fleet.job_lines import check_host_jobs
 from stead.fleet.selector import Selector, repeat_in_hints, selector_option
 from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from steadlib.cli import declare
@@ -180,6 +182,7 @@ def apply(
             prune=prune,
             as_json=as_json,
             keep_config=keep_config,
+            check=partial(check_host_jobs, document, name_source(file), root),
         )
     if prune or keep_config:
         option = "--prune" if prune else "--keep-config"

@@ -1,8 +1,4 @@
-"""Keep a scheduled job that runs on several hosts from moving to one host unasked.
-
-A service without `jobs` runs each job once. If a job runs on each of several hosts now, only the
-file's author knows whether that is intended, as for a cleanup, or a fault, as for invoices.
-"""
+"""Keep a scheduled job that runs on several hosts from moving to one host unasked."""
 
 from __future__ import annotations
 
@@ -10,22 +6,18 @@ import dataclasses
 from collections.abc import Iterator
 
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.job_lines import build_job_line, runs_jobs_on_each_host
 from stead.fleet.missing_lines import MissingLine
 from stead.fleet.ring import RingState
 from supervisor.features.fleet.core.comparison import Standing
-from supervisor.model.spec.spec import JobMode, Topology
+from supervisor.model.spec.spec import JobMode
 
 
 def find_job_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
     """Yield a line for each service with a job that would stop running on some of its hosts."""
     for name, group in _list_changing_services(fleet, state):
         if state.get_group(group).has_job_on_several_hosts:
-            yield MissingLine(
-                table=fleet.name_table(f"service.{name}"),
-                line=f'jobs = "{JobMode.ONCE}"',
-                reason=f"the scheduled jobs of {name} run on each of its hosts",
-                alternative=f'jobs = "{JobMode.EACH_HOST}" to keep that',
-            )
+            yield build_job_line(fleet.name_table(f"service.{name}"), name)
 
 
 def keep_repeated_jobs(fleet: FleetFile, state: RingState) -> FleetFile:
@@ -48,6 +40,5 @@ def _list_changing_services(fleet: FleetFile, state: RingState) -> Iterator[tupl
     """Yield the name and the group of each service whose `jobs` the default would change."""
     for name, declared in state.fleet.declaration.services.items():
         service, spec = fleet.services.get(name), declared.parse()
-        runs_on_each_host = spec.jobs is JobMode.EACH_HOST and spec.topology is not Topology.LEADER
-        if runs_on_each_host and service is not None and not service.states_jobs:
+        if runs_jobs_on_each_host(spec) and service is not None and not service.states_jobs:
             yield name, str(spec.service_group)

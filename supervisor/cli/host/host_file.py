@@ -74,13 +74,18 @@ def apply_host_file(
     prune: bool,
     as_json: bool,
     keep_config: bool,
+    check: Callable[[CurrentHost], None],
 ) -> int:
-    """Configure this host to match a file, and return the exit code."""
+    """Configure this host to match a file, and return the exit code.
+
+    `check` may refuse the file before anything changes.
+    """
     can_prompt = not (yes or as_json or file == "-")
     confirm = confirm_steps if can_prompt else skip_confirmation
     current_state = fetch_initial_state(
         root, desired, file, skip_confirmation if dry_run else confirm, may_restore=not dry_run
     )
+    check(current_state)
     notes: list[str] = []
     if keep_config:
         desired, notes = keep_group_config(desired, current_state)

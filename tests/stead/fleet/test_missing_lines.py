@@ -213,3 +213,21 @@ def test_a_job_that_runs_on_each_host_needs_a_choice(fleet):
     fleet.wait(60)
     assert count_runs_in_a_minute(fleet) == 1
     apply(fleet, FILE, "--dry-run")
+
+
+def test_a_host_file_must_choose_once_a_job_runs_on_several_hosts(fleet):
+    fleet.publish("t/web/2", JOB_FILES)
+    text = '[service.web]\nident = "t/web"\n'
+    apply(fleet, text + EACH_HOST)
+    fleet.wait(60)
+    apply(fleet, text, "--dry-run", code=12)
+    assert fleet.hosts[1].stead("apply", "-", stdin=text + EACH_HOST).returncode == 0
+    fleet.wait(60)
+
+    (missing,) = json.loads(refuse(fleet, text, 6, "--json").stderr)["data"]["lines"]
+
+    assert count_runs_in_a_minute(fleet) == 2
+    for host in fleet.hosts:
+        assert host.stead("apply", "-", stdin=f"{text}{missing['line']}\n").returncode == 0
+    fleet.wait(60)
+    assert count_runs_in_a_minute(fleet) == 1

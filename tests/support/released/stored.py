@@ -30,6 +30,7 @@ to that time, so tokens, certificates and history never expire.
 from __future__ import annotations
 
 import base64
+import fcntl
 import json
 import os
 import re
@@ -135,12 +136,15 @@ def allow_isolation(directory: Path) -> Iterator[None]:
     if obstacle := find_view_obstacle():
         pytest.skip(obstacle)
     make_world_accessible(directory)
-    try:
-        with loopback_only():
-            yield
-    finally:
-        for user in list_service_users(directory):
-            subprocess.run(["userdel", user], check=True)
+    # Several recordings have the same users, so parallel tests take turns.
+    with open(__file__, "rb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        try:
+            with loopback_only():
+                yield
+        finally:
+            for user in list_service_users(directory):
+                subprocess.run(["userdel", user], check=True)
 
 
 class StoredData:
