@@ -88,7 +88,9 @@ class Publication:
             return False
         if any(edit.is_edited for edit in self._edits.values()):
             return False
-        # A document of Stead 0.4.0 stays until the file changes, so that old hosts can follow it.
+        if declaration.defaults_version > view.declaration.defaults_version:
+            return False
+        # A document of Stead 0.4.0 stays until the file or its defaults change.
         if view.document.format < FORMAT:
             return has_same_first_fields(declaration, view.declaration)
         return _select_file_fields(declaration) == _select_file_fields(view.declaration)

@@ -20,8 +20,8 @@ def call_kernel(*arguments):
     return result
 
 
-def pidfd_open(pid):
-    return call_kernel(SYS_PIDFD_OPEN, pid, 0)
+def pidfd_open(pid, flags=0):
+    return call_kernel(SYS_PIDFD_OPEN, pid, flags)
 
 
 def pidfd_send_signal(pidfd, signum, siginfo=None, flags=0):
