@@ -10,7 +10,7 @@ adopted before anything new is started.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
@@ -273,9 +273,19 @@ async def stop_all(host: HostPort, reason: str, *, within_s: float = STOP_ALL_TI
 
     The specs are left unchanged.
     """
+    await stop_for_shutdown(host, set(host.services), reason, within_s=within_s)
+    for service in list(host.services.values()):
+        await service.relays.stop()
+    return are_down(host.services.values())
+
+
+async def stop_for_shutdown(
+    host: HostPort, names: Container[str], reason: str, *, within_s: float
+) -> None:
+    """Stop some services, dependents first. From then on, this supervisor starts no service."""
     host.stop_services(reason)
     deadline = clock.now() + within_s
-    specs = {name: service.spec for name, service in host.services.items()}
+    specs = {name: service.spec for name, service in host.services.items() if name in names}
     for wave in stop_order(specs, find_proxy_upstreams(host)):
         stopping = [host.services[name] for name in wave if name in host.services]
         # Leaders hand over first, because the stop of another service can restart their successors.
@@ -287,9 +297,6 @@ async def stop_all(host: HostPort, reason: str, *, within_s: float = STOP_ALL_TI
             service.send(Event.WANTED_DOWN, reason)
         # The lambda is safe in this loop, because it is used up before the next wave begins.
         await host.changed.wait_until(lambda: are_down(stopping), deadline - clock.now())  # noqa: B023
-    for service in list(host.services.values()):
-        await service.relays.stop()
-    return are_down(host.services.values())
 
 
 def _have_begun_to_stop(services: Iterable[Service]) -> bool:

@@ -15,7 +15,7 @@ from stead.aws.template.launch_report import name_failure_parameter
 from stead.aws.template.own_stacks import VOLUME_TYPE, list_volumes
 from stead.aws.template.settings import name_key_parameter
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ssh.teardown import select_jobs
+from stead.fleet.ssh.teardown import select_jobs, stop_clients
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from steadlib.cli.console import warn
@@ -59,6 +59,7 @@ def tear_down(
             plan[:0] = running_jobs.plan(jobs, wait_s)
             confirm_plan(plan, yes=yes, notes=[f"keep {line}" for line in kept])
             running_jobs.finish(jobs, wait_s)
+            stop_clients(jobs.keys())
         if current.hosts is not None:
             stacks.delete(account, current.hosts, fleet.name)
         if purge:

@@ -7,8 +7,9 @@ host is named by its *entry* in [hosts].
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from hart.root import DEFAULT_ROOT
@@ -16,7 +17,7 @@ from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, ReplaceDepotToken, StopHost
 from stead.fleet.ssh.rules import HostSurvey
-from stead.hosts.host import map_concurrently
+from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.running_jobs import Scope
 from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
@@ -25,7 +26,10 @@ from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.messages.ring import DepartRing
+from supervisor.model.messages.supervisor import BeginShutdown
+from supervisor.model.spec.spec import ServiceSpec
 
 # This deletes what builds on a host have left in the login user's state directory. Other people
 # share that directory's parent, but Stead is gone from the host by then.
@@ -112,6 +116,34 @@ def select_jobs(connections: Connections, entries: Iterable[str]) -> Scope:
 
     map_concurrently(entries, read_services)
     return scope
+
+
+def stop_clients(hosts: Collection[HostConnection]) -> None:
+    """Stop each service on all hosts before the services that it needs to finish its work.
+
+    The services that are needed to the end stop with their hosts.
+    """
+    if len(hosts) <= 1:
+        return  # A supervisor keeps this order on its own host.
+    specs: dict[str, ServiceSpec] = {}
+
+    def read_specs(host: HostConnection) -> None:
+        with suppress(SteadError):
+            declared = host.send(GetFleet()).declaration.services
+            specs.update({name: service.parse() for name, service in declared.items()})
+
+    def stop(names: list[str], host: HostConnection) -> None:
+        if host.services.keys().isdisjoint(names):
+            return
+        try:
+            host.send(BeginShutdown(services=names))
+        except SteadError as error:  # The host must still be stopped.
+            warn(f"{host.label} could not stop {summarize_names(names)} first: {error}")
+
+    map_concurrently(hosts, read_specs)
+    with show_still_running("the teardown"):
+        for names in stop_order(specs)[:-1]:
+            map_concurrently(hosts, partial(stop, names))
 
 
 def remove_members(connections: Connections, member_ids: Sequence[str]) -> None:

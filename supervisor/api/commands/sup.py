@@ -1,4 +1,4 @@
-"""Handle `stead sup status`, `sup term` and `host reboot`.
+"""Handle `stead sup status`, `sup term`, `down` and `host reboot`.
 
 The holder's *containment* is the way in which it tracks a service's processes, such as cgroups or
 sessions.
@@ -12,6 +12,7 @@ from typing import Final
 
 from steadlib.about import build
 from steadlib.errors import ConflictError, ErrorCode, UnavailableError
+from steadlib.limits import STOP_ALL_TIMEOUT_S
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -20,17 +21,20 @@ from supervisor.cluster.departure.driver import Departure
 from supervisor.cluster.departure.rules import Absence
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.supervisor import (
+    BeginShutdown,
     GetSupervisorStatus,
     ReserveTurns,
     SupervisorStatus,
     Terminate,
     Terminated,
 )
-from supervisor.service.manager import are_down, refuse_while_stopping
+from supervisor.service.manager import are_down, refuse_while_stopping, stop_for_shutdown
 from supervisor.service.turn import POLL_S
 
 # The other hosts take a moment to acknowledge any turn, which is not worth a message.
 QUIET_WAIT_S: Final = 5.0
+# After this time, a shutdown that has begun no longer waits for its command.
+ABANDONED_SHUTDOWN_S: Final = 300.0
 
 
 @handler()
@@ -76,6 +80,19 @@ async def term(host: Host, request: Terminate, say: ProgressCallback) -> Termina
             error_code=ErrorCode.CHANGE_UNCONFIRMED,
         )
     return Terminated(sorted(host.services))
+
+
+@handler()
+async def begin_shutdown(host: Host, request: BeginShutdown, _: ProgressCallback) -> None:
+    reason = "stead down"
+
+    async def complete_later() -> None:
+        await asyncio.sleep(ABANDONED_SHUTDOWN_S)
+        host.stop_requests.put_nowait(reason)
+
+    if not host.shutdown_reason:
+        host.tasks.create_task(complete_later(), name="shutdown")
+    await stop_for_shutdown(host, request.services, reason, within_s=STOP_ALL_TIMEOUT_S)
 
 
 @handler()

@@ -45,6 +45,16 @@ class Terminate(Request[Terminated], tag="term"):
     wait_s: Duration = COMMAND_WAIT_S
 
 
+class BeginShutdown(Request[None], tag="begin shutdown"):
+    """Stop some services, while the others still serve the clients on other hosts.
+
+    If the caller never completes the shutdown, the supervisor does so by itself.
+    """
+
+    required_role = OperatorRole.ADMINISTER
+    services: list[str]
+
+
 class ReserveTurns(Request[None], tag="reserve turns"):
     """Wait until every service may restart, and hold these turns for a reboot that follows."""
 

@@ -72,6 +72,21 @@ def test_no_change_loses_a_request_a_task_or_a_run_of_a_job(lab, ann, host_count
     assert minutes[-1] >= time.time_ns() // 60_000_000_000 - 2
 
 
+def test_a_task_finishes_before_the_databases_on_another_host_stop(lab, ann):
+    hosts = lab.boot(2)
+    create_repository(ann)
+    write_fleet_file(ann, *hosts)
+    ann.commit("fleet.toml", '["web", "db"]', '["db"]')
+    ann.run("apply", "--yes")
+    visitors = Visitors(lab, hosts[1:])
+    visitors.queue_task(0)
+
+    ann.run("down", "--yes")
+
+    ann.run("apply", "--yes")
+    visitors.assert_each_task_has_run_once()
+
+
 @pytest.mark.cold
 @pytest.mark.parametrize("command", ["apply", "up"])
 def test_an_upgrade_from_the_last_release_loses_nothing(lab, ann, command):
