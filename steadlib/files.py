@@ -432,3 +432,8 @@ def descend(top: Path, parts: Collection[str]) -> Iterator[tuple[str, ...]]:
     for name in names:
         if stat.S_ISDIR(get_mode(top / name)):
             yield from ((name, *below) for below in descend(top / name, rest))
+
+
+def get_user_cache_dir() -> Path:
+    cache_home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    return cache_home.absolute() / "stead"

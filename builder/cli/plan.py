@@ -29,6 +29,7 @@ from builder.plan.plan_toml import read_plan
 from builder.plan.questions import QUESTIONS_FILE, render_questions
 from builder.plan.render import build_example_context, read_mock, render
 from builder.plan.template import starter
+from builder.source.cache import choose_cache_dir
 from builder.source.scheme import FetchContext
 from builder.steps.check_command import read_toml_or_shell_plan
 from builder.steps.pin import create_lock, read_for_editing
@@ -221,7 +222,7 @@ def check_no_plan_exists(directory: Path) -> None:
 
 
 def create_fetch_context() -> FetchContext:
-    cache = Root.choose(None, os.environ).sources
+    cache = choose_cache_dir(None, os.environ)
     return FetchContext(plan_dir=Path.cwd(), cache=cache, environ=dict(os.environ), report=say)
 
 

@@ -11,9 +11,9 @@ import click
 import msgspec
 
 from builder.conda.core.environment import SUBDIRS
+from builder.source.cache import choose_cache_dir
 from builder.source.scheme import FetchContext
 from builder.steps.pin import pin
-from hart.root import Root
 from hart.target import Target
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines
@@ -73,7 +73,7 @@ def plan_pin(
       stead plan pin web
       stead plan pin --all --check
     """
-    cache = Root.choose(root, os.environ).sources
+    cache = choose_cache_dir(root, os.environ)
     if check and not all_plans:
         raise UsageError("--check", "requires --all", next="stead plan pin --all --check")
     if all_plans:

@@ -27,8 +27,8 @@ from builder.detect.plan_text import GeneratedPlan, render_plan
 from builder.detect.runtime_version import LANGUAGES
 from builder.plan.folder import PlanPlace
 from builder.plan.marker import render_marker
+from builder.source.cache import choose_cache_dir
 from builder.source.scheme import FetchContext
-from hart.root import Root
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import SteadError, with_next
 from steadlib.files import make_dirs, translate_os_errors
@@ -66,7 +66,7 @@ def generate_plan(
     """
     application = replace(read_application(app_dir, without=excluded_dirs), process=process or "")
     if context is None:
-        cache = Root.choose(None, os.environ).sources
+        cache = choose_cache_dir(None, os.environ)
         context = FetchContext(plan_dir=app_dir, cache=cache, environ=os.environ)
     application = add_compose_files(application, app_dir, context, recorded or Selection())
     detected = detect(replace(application, guess_index=guess_index), kind)

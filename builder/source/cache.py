@@ -9,19 +9,31 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import Struct
 
 from builder.plan.source import Pin
 from builder.source.file_copy import copy_file
+from hart.root import DEFAULT_ROOT, Root
 from steadlib.files import (
     choose_temporary_path,
     fsync_dir,
+    get_user_cache_dir,
     make_dirs,
     translate_os_errors,
     write_atomic,
 )
+
+
+def choose_cache_dir(root_option: str | None, environ: Mapping[str, str]) -> Path:
+    """Return the root's source cache, or the user's if the default root belongs to another user."""
+    root = Root.choose(root_option, environ)
+    nearest = next(path for path in (root.sources, *root.sources.parents) if path.exists())
+    if root.path != DEFAULT_ROOT or os.access(nearest, os.W_OK):
+        return root.sources
+    return get_user_cache_dir() / "src"
 
 
 class SourceCache(Struct, frozen=True):

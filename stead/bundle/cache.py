@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,11 +11,6 @@ from builder.execution.builddir import remove
 from stead.bundle.parts import BASE, TITLES
 from steadlib.cli.console import say
 from steadlib.files import make_dirs, translate_os_errors
-
-
-def get_cache_dir() -> Path:
-    cache_home = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    return cache_home.absolute() / "stead"
 
 
 @contextmanager

@@ -7,10 +7,10 @@ from typing import Final
 
 from builder.source.cache import sha256_of
 from stead.bundle import archive, parts
-from stead.bundle.cache import get_cache_dir, lock_cache, mark_used
+from stead.bundle.cache import lock_cache, mark_used
 from steadlib import about
 from steadlib.cli.console import say
-from steadlib.files import make_dirs, read_optional, write_atomic
+from steadlib.files import get_user_cache_dir, make_dirs, read_optional, write_atomic
 from steadlib.limits import KIB
 
 BUNDLES_MAX: Final = 4  # This allows for two versions of Stead and two architectures.
@@ -21,7 +21,7 @@ def check_bundle(architecture: str, release: str, part: str = parts.BASE) -> Non
     request = _build_request(architecture, release, part)
     if not _locate_bundle(request).exists():
         archive.check_preconditions(
-            get_cache_dir(), needs_go=request.needs_go, needs_python=request.needs_python
+            get_user_cache_dir(), needs_go=request.needs_go, needs_python=request.needs_python
         )
 
 
@@ -40,7 +40,7 @@ def provide_bundle(architecture: str, release: str, part: str = parts.BASE) -> t
     if cached := find_cached(architecture, release, part):
         return cached
     request = _build_request(architecture, release, part)
-    path, cache_dir = _locate_bundle(request), get_cache_dir()
+    path, cache_dir = _locate_bundle(request), get_user_cache_dir()
     with lock_cache(cache_dir, part) as lock_fd:
         # Another command may have built it in the meantime.
         if cached := find_cached(architecture, release, part):
@@ -66,4 +66,4 @@ def _build_request(architecture: str, release: str, part: str) -> archive.Bundle
 def _locate_bundle(request: archive.BundleRequest) -> Path:
     """Return a part's path in the cache, which changes with each of Stead's files."""
     name = f"{request.release}-{about.build()}-{request.target}"
-    return get_cache_dir() / "bundles" / name / request.part / request.file_name
+    return get_user_cache_dir() / "bundles" / name / request.part / request.file_name

@@ -19,18 +19,18 @@ from builder.source.cache import sha256_of
 from hart.keys.cache import KeyCache
 from hart.target import host_target
 from stead.bundle import archive
-from stead.bundle.cache import get_cache_dir, lock_cache
+from stead.bundle.cache import lock_cache
 from stead.bundle.release_number import SOURCE_DIR, find_own_release
 from steadlib.cli.console import say, show_error, show_lines, warn
 from steadlib.errors import BuildError, NotFoundError, SteadError
-from steadlib.files import make_dirs
+from steadlib.files import get_user_cache_dir, make_dirs
 
 
 def publish(directory: Path, environ: Mapping[str, str], temporary_dir: Path) -> None:
     """Build a release, keeping the archives of other architectures from the same commit."""
     # CACHE may contain other files, and Stead deletes entries of its own cache directory.
     cache_dir = (
-        Path(environ["CACHE"], "stead").absolute() if environ.get("CACHE") else get_cache_dir()
+        Path(environ["CACHE"], "stead").absolute() if environ.get("CACHE") else get_user_cache_dir()
     )
     archive.check_preconditions(cache_dir)
     requests = read_requests(environ)

@@ -8,10 +8,10 @@ from typing import Final
 
 from builder.source.cache import sha256_of
 from builder.source.https import download
-from stead.bundle.cache import get_cache_dir, mark_used
+from stead.bundle.cache import mark_used
 from steadlib.cli.console import say
 from steadlib.errors import DeniedError, NotFoundError, TrustError, UnavailableError
-from steadlib.files import make_dirs, translate_os_errors
+from steadlib.files import get_user_cache_dir, make_dirs, translate_os_errors
 from steadlib.linux.program import run_program
 
 DOWNLOADS_MAX: Final = 4  # This allows for two releases and two architectures.
@@ -41,7 +41,7 @@ def fetch_index(url: str, signer: str) -> tuple[str, dict[str, str]]:
 
 
 def locate_archive(sha256: str) -> Path:
-    return get_cache_dir() / "published" / sha256 / "bundle.tar.gz"
+    return get_user_cache_dir() / "published" / sha256 / "bundle.tar.gz"
 
 
 def fetch_archive(url: str, sha256: str) -> None:

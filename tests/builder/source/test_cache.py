@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
-from builder.source.cache import SourceCache
+from builder.source.cache import SourceCache, choose_cache_dir
 
 
 def test_file_is_stored_read_only_under_its_hash_with_its_original_name(tmp_path: Path) -> None:
@@ -30,3 +30,12 @@ def test_corrupted_file_is_evicted(tmp_path: Path) -> None:
     path.write_bytes(b"evil")
     assert cache.find(sha256) is None
     assert not path.exists()
+
+
+def test_a_user_who_cannot_write_to_the_default_root_gets_a_cache_of_their_own(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr("os.access", lambda path, mode: False)
+    assert choose_cache_dir(None, {}) == tmp_path / "stead/src"
+    assert str(choose_cache_dir("/opt/hab", {})) == "/opt/hab/cache/src"

@@ -16,6 +16,7 @@ import pytest
 from stead.bundle import archive, cache, parts, provide
 from steadlib import about
 from steadlib.errors import StorageError, UsageError
+from steadlib.files import get_user_cache_dir
 
 RELEASE = "20260102030405"
 
@@ -64,7 +65,7 @@ def test_concurrent_commands_share_one_build(builds: list, monkeypatch: pytest.M
     # The test holds the cache's lock until both commands have printed that they are waiting.
     waiting = threading.Semaphore(0)
     monkeypatch.setattr(cache, "say", lambda _: waiting.release())
-    with ThreadPoolExecutor() as pool, cache.lock_cache(cache.get_cache_dir()):
+    with ThreadPoolExecutor() as pool, cache.lock_cache(get_user_cache_dir()):
         results = [pool.submit(provide.provide_bundle, "x86_64", RELEASE) for _ in range(2)]
         assert all(waiting.acquire(timeout=60) for _ in results)
     assert results[0].result() == results[1].result()
