@@ -78,7 +78,13 @@ KINDS: Final = (
         files=("maven.lock",),
         manifests=("pom.xml",),
         variables={
-            "MAVEN_OPTS": "-Dmaven.repo.local=$sources/maven",
+            # The repository is read-only, and Maven 3.10 would write locks and filters to it.
+            "MAVEN_OPTS": (
+                "-Dmaven.repo.local=$sources/maven -Daether.syncContext.named.factory=rwlock-local"
+                " -Daether.syncContext.named.nameMapper=gav"
+                " -Daether.remoteRepositoryFilter.prefixes=false"
+            ),
+            "MAVEN_ARGS": "--offline",  # It would also record each failed download there.
             "BASH_ENV": "$sources/maven/start.sh",
         },
     ),

@@ -44,6 +44,7 @@ from steadlib.files import is_visible_file, make_dirs, read_text, translate_os_e
 from steadlib.limits import LOCK_FILE_MAX
 
 LOCK_FILE_NAME: Final = "maven.lock"
+METADATA_FILE: Final = "maven-metadata-local.xml"
 MAVEN: Final = PackageManager(
     install_hint="install Maven (on Debian and Ubuntu: apt-get install maven)",
     checksum_mismatch=re.compile("Checksum validation failed"),
@@ -220,6 +221,29 @@ def fetch(lock: LockFetch) -> None:
     if missing:
         download(missing, lock)
     unpack_distribution(lock.output_dir)
+    write_plugin_metadata(lock.output_dir)
+
+
+def write_plugin_metadata(repository: Path) -> None:
+    """Let a goal such as `dependency:copy-dependencies` find its locked plugin offline.
+
+    Maven 3.10 looks up the prefix and the version of a plugin that the POM does not name.
+    """
+    group = repository / "org/apache/maven/plugins"
+    jars = sorted(
+        group.glob("maven-*-plugin/*/*.jar"), key=lambda jar: parse_version(jar.parent.name)
+    )
+    newest = {jar.parent.parent.name: escape(jar.parent.name) for jar in jars}
+    plugins = ""
+    for name, version in newest.items():
+        prefix = name.removeprefix("maven-").removesuffix("-plugin")
+        plugins += f"<plugin><prefix>{prefix}</prefix><artifactId>{name}</artifactId></plugin>"
+        versions = f"<release>{version}</release><versions><version>{version}</version></versions>"
+        text = f"<metadata><versioning>{versions}</versioning></metadata>"
+        write_atomic(group / name / METADATA_FILE, text.encode())
+    if plugins:
+        text = f"<metadata><plugins>{plugins}</plugins></metadata>"
+        write_atomic(group / METADATA_FILE, text.encode())
 
 
 def download(missing: Sequence[Artifact], lock: LockFetch) -> None:
