@@ -52,6 +52,10 @@ mkdir -p "$root/dev/pts" "$root/dev/net" "$root/.old"
 mknod -m 666 "$root/dev/net/tun" c 10 200
 mount -t devpts -o newinstance,ptmxmode=666,gid=5 devpts "$root/dev/pts"
 ln -s pts/ptmx "$root/dev/ptmx"
+# A sandbox may mount /proc only if its host has one without covered parts. This one is out of reach.
+mkdir -p "$root/dev/.hidden/proc"
+mount -t proc proc "$root/dev/.hidden/proc"
+mount -t tmpfs -o ro tmpfs "$root/dev/.hidden"
 chroot "$root" sh -ec "$3"
 cd "$root"
 pivot_root . .old

@@ -59,8 +59,12 @@ def workshop(tmp_path):
 
 
 @pytest.mark.parametrize(("wanted", "version"), [("node", "24.1.0"), ("node/22.0.7", "22.1.0")])
-def test_a_runtime_keeps_its_paths_under_another_root(workshop, tmp_path, wanted, version) -> None:
+def test_a_runtime_keeps_its_paths_under_another_root(
+    workshop, tmp_path, monkeypatch, wanted, version
+) -> None:
     """Node.js 24 is the default. The unavailable 22.0.7 falls back to the newest 22.x."""
+    # The series of this machine's own Node.js would come first.
+    monkeypatch.setattr("builder.runtimes.included.provide.find_series_on_path", lambda *_: None)
     plan = render_plan([f"included/{wanted}"], install='"$(pkg_path_for node)/bin/node"')
     workshop.build(workshop.plan(plan))
     tree = InstalledTree(Root(tmp_path / "other"))
