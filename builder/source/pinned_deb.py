@@ -74,11 +74,10 @@ def download_deb(deb: PinnedDeb, url: str, cache: SourceCache) -> Path:
 
 
 def list_debian_mirrors(label: str) -> list[str]:
-    """Return the URLs of an archive that apt uses, or Debian's own on any other machine."""
+    """Return the URLs of an archive that apt uses, if this machine has any."""
     query = ("indextargets", "--format", "$(REPO_URI)", f"Label: {label}")
     urls = set(run_program(["apt-get", *query]).text.split())
-    mirrors = sorted(url for url in urls if url.startswith("http") and "@" not in url)
-    return mirrors or [f"https://deb.debian.org/{label.lower()}/"]
+    return sorted(url for url in urls if url.startswith("http") and "@" not in url)
 
 
 def read_member(package: bytes, path: str) -> bytes:

@@ -19,7 +19,7 @@ from stead.fleet.ssh.teardown import select_jobs, stop_clients
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError
+from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.limits import JOB_WAIT_S
 
 DELETIONS_MAX: Final = 1000  # S3 deletes at most this many objects in one call.
@@ -59,7 +59,7 @@ def tear_down(
             plan[:0] = running_jobs.plan(jobs, wait_s)
             confirm_plan(plan, yes=yes, notes=[f"keep {line}" for line in kept])
             running_jobs.finish(jobs, wait_s)
-            stop_clients(jobs.keys())
+            stop_clients(jobs.keys(), may_interrupt=not wait_s)
         if current.hosts is not None:
             stacks.delete(account, current.hosts, fleet.name)
         if purge:
@@ -68,13 +68,16 @@ def tear_down(
 
 
 def find_jobs(account: Account, fleet: FleetFile, logins: ExitStack) -> running_jobs.Scope:
-    """Return the services of the instances that respond. A broken fleet must still be deleted."""
+    """Return the services of the instances that respond, or raise an error without a login."""
     try:
         connections = logins.enter_context(hosts.connect(account, fleet))
         return select_jobs(connections, connections.usable)
     except SteadError as error:
-        warn(f"the command cannot wait for running jobs: {error}")
-        return {}
+        raise UnavailableError(
+            f"the fleet {fleet.name}",
+            f"cannot be asked for its running jobs: {error.describe()}",
+            next="to delete its instances whatever they are running, pass --wait 0",
+        ) from error
 
 
 def describe_data(current: FleetStacks) -> list[str]:

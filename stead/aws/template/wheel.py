@@ -11,13 +11,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from builder.conda.download import find_channel_url
 from stead.aws.template.archive import RETRY_FUNCTION
 from stead.aws.template.fleet import S3_WHEEL, Fleet
 
 PYTHON_SERIES: Final = "3.15"
 # tar needs bzip2 to unpack micromamba.
 SYSTEM_PACKAGES: Final = ("bzip2", "nftables")
-MICROMAMBA_URL: Final = "https://conda.anaconda.org/conda-forge/{}/micromamba-2.9.0-0.tar.bz2"
+MICROMAMBA_FILE: Final = "micromamba-2.9.0-0.tar.bz2"
 # Maps the value of --arch to conda-forge's platform and the SHA-256 of its micromamba. To find a
 # newer file and its checksum, run: micromamba search -c conda-forge --platform linux-64 micromamba
 MICROMAMBA_PINS: Final = {
@@ -59,10 +60,11 @@ retry {stead}/bin/python /run/fetch-wheel
 def render_wheel_install(fleet: Fleet, install_dir: str, extras: Sequence[str]) -> str:
     """Return an idempotent script that installs `bin/stead` below the directory `install_dir`."""
     platform, sha256 = MICROMAMBA_PINS[fleet.arch]
+    channel_url = find_channel_url({})  # The instances may not reach this machine's mirror.
     text = CREATE_VENV.format(
         retry=RETRY_FUNCTION,
         stead=install_dir,
-        url=MICROMAMBA_URL.format(platform),
+        url=f"{channel_url}/{platform}/{MICROMAMBA_FILE}",
         sha256=sha256,
         series=PYTHON_SERIES,
         ca_bundle=fleet.os_image.ca_bundle,

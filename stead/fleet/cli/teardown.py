@@ -117,7 +117,7 @@ def stop_ssh_hosts(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -
         confirm_plan([*running_jobs.plan(jobs, wait_s), *plan], yes=yes, notes=notes)
         connections.lock(surveys, "down")
         running_jobs.finish(jobs, wait_s)
-        teardown.stop_clients(jobs.keys())
+        teardown.stop_clients(jobs.keys(), may_interrupt=not wait_s)
         teardown.stop_hosts(connections, list(surveys), purge=purge)
         if connections.failures:
             raise joined(list(connections.failures.values()))

@@ -7,8 +7,8 @@ host is named by its *entry* in [hosts].
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -118,27 +118,39 @@ def select_jobs(connections: Connections, entries: Iterable[str]) -> Scope:
     return scope
 
 
-def stop_clients(hosts: Collection[HostConnection]) -> None:
+def stop_clients(hosts: Collection[HostConnection], *, may_interrupt: bool) -> None:
     """Stop each service on all hosts before the services that it needs to finish its work.
 
-    The services that are needed to the end stop with their hosts.
+    The services that are needed to the end stop with their hosts. If a host cannot keep the order,
+    raise an error, unless the user has allowed the command to interrupt work.
     """
     if len(hosts) <= 1:
         return  # A supervisor keeps this order on its own host.
     specs: dict[str, ServiceSpec] = {}
 
+    @contextmanager
+    def require_order(host: HostConnection) -> Iterator[None]:
+        try:
+            yield
+        except SteadError as error:
+            if not may_interrupt:
+                raise UnavailableError(
+                    host.label,
+                    f"cannot stop its services before their databases: {error.describe()}",
+                    next="upgrade or repair it with stead apply, or interrupt work with --wait 0",
+                ) from error
+
     def read_specs(host: HostConnection) -> None:
-        with suppress(SteadError):
+        with require_order(host):
+            host.send(BeginShutdown(services=[], dry_run=True))  # An older host refuses this.
             declared = host.send(GetFleet()).declaration.services
             specs.update({name: service.parse() for name, service in declared.items()})
 
     def stop(names: list[str], host: HostConnection) -> None:
         if host.services.keys().isdisjoint(names):
             return
-        try:
+        with require_order(host):
             host.send(BeginShutdown(services=names))
-        except SteadError as error:  # The host must still be stopped.
-            warn(f"{host.label} could not stop {summarize_names(names)} first: {error}")
 
     map_concurrently(hosts, read_specs)
     with show_still_running("the teardown"):

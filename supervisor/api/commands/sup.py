@@ -84,6 +84,8 @@ async def term(host: Host, request: Terminate, say: ProgressCallback) -> Termina
 
 @handler()
 async def begin_shutdown(host: Host, request: BeginShutdown, _: ProgressCallback) -> None:
+    if request.dry_run:
+        return
     reason = "stead down"
 
     async def complete_later() -> None:

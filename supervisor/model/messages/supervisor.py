@@ -53,6 +53,7 @@ class BeginShutdown(Request[None], tag="begin shutdown"):
 
     required_role = OperatorRole.ADMINISTER
     services: list[str]
+    dry_run: bool = False
 
 
 class ReserveTurns(Request[None], tag="reserve turns"):

@@ -311,6 +311,16 @@ def test_the_instances_are_deleted_only_after_a_running_job_has_finished(account
     assert not account.list_instances()
 
 
+def test_instances_whose_jobs_are_unknown_are_deleted_only_on_request(account):
+    apply()
+    instances = account.list_instances()
+    with pytest.raises(UnavailableError):
+        tear_down(parse(), purge=False, yes=True)
+    assert account.list_instances() == instances
+    tear_down(parse(), wait_s=0, purge=False, yes=True)
+    assert not account.list_instances()
+
+
 def test_a_purge_keeps_the_key_of_backups_elsewhere_whatever_the_file_says(account):
     def read_keys():
         with closing(Account(parse())) as caller:
@@ -318,7 +328,7 @@ def test_a_purge_keeps_the_key_of_backups_elsewhere_whatever_the_file_says(accou
 
     apply()
     own, external = read_keys()
-    tear_down(parse(), purge=True, yes=True)
+    tear_down(parse(), wait_s=0, purge=True, yes=True)
     assert [key in (own, external) for key in read_keys()] == [False, True]
 
 
@@ -397,7 +407,7 @@ def test_ctrl_c_after_each_change_is_resumed(account, monkeypatch):
     assert sorted(volume.size_gib for volume in account.cloud.volumes.values()) == [30, 50]
     assert count_hosts(account, "Db") == 1
     assert old.isdisjoint(account.list_instances())
-    complete(lambda: tear_down(parse(), purge=True, yes=True))
+    complete(lambda: tear_down(parse(), wait_s=0, purge=True, yes=True))
     assert account.take_inventory() == empty
 
 
@@ -418,15 +428,15 @@ def test_a_purge_leaves_nothing_after_a_denied_action(account, action):
     empty = account.take_inventory()
     account.deny(action)
     with pytest.raises(DeniedError):
-        apply() or tear_down(parse(), purge=True, yes=True)
+        apply() or tear_down(parse(), wait_s=0, purge=True, yes=True)
     account.allow(action)
-    tear_down(parse(), purge=True, yes=True)
+    tear_down(parse(), wait_s=0, purge=True, yes=True)
     assert account.take_inventory() == empty
 
 
 def test_a_stack_of_somebody_else_is_never_changed(account):
     account.create_stack(HOSTS, {"Resources": {"Gateway": {"Type": "AWS::EC2::InternetGateway"}}})
-    for command in (apply, lambda: tear_down(parse(), purge=True, yes=True)):
+    for command in (apply, lambda: tear_down(parse(), wait_s=0, purge=True, yes=True)):
         with pytest.raises(ConflictError):
             command()
     assert not list_changing_calls(account)
@@ -463,7 +473,10 @@ def test_the_plan_policy_allows_a_dry_run_and_nothing_else(account):
     before = account.take_inventory()
     account.enforce(read_policy("plan", "shop"))
     assert apply(*LARGER, dry_run=True) == EXIT_DIFFERS
-    for command in (lambda: apply(*LARGER), lambda: tear_down(parse(), purge=True, yes=True)):
+    for command in (
+        lambda: apply(*LARGER),
+        lambda: tear_down(parse(), wait_s=0, purge=True, yes=True),
+    ):
         with pytest.raises(DeniedError):
             command()
     assert account.take_inventory() == before
@@ -488,7 +501,7 @@ def test_the_apply_policy_has_no_unused_action(account):
             for instance in (next(iter(instances.instances)), instances.find_depot()):
                 with pytest.raises(UnavailableError):  # The plugin of these tests exits at once.
                     instances.log_in(instance)
-    tear_down(parse(), purge=True, yes=True)
+    tear_down(parse(), wait_s=0, purge=True, yes=True)
     assert not [row.name for row in account.calls if "Denied" in row.error]
     # S3 checks ListBucket only to decide what it says about a missing object. Only the real
     # plugin resumes a session.

@@ -39,11 +39,12 @@ def host(tmp_path, monkeypatch):
     """Return a directory with the stubs, and pin the archive of the micromamba stub."""
     for name, text in (("micromamba", MICROMAMBA), ("python", PYTHON), ("pip", PIP)):
         write_executable(tmp_path / name, text)
-    archive = tmp_path / "linux-64.tar.bz2"
+    archive = tmp_path / "linux-64" / wheel.MICROMAMBA_FILE
+    archive.parent.mkdir()
     with tarfile.open(archive, "w:bz2") as tar:
         tar.add(tmp_path / "micromamba", "bin/micromamba")
     sha256 = hashlib.sha256(archive.read_bytes()).hexdigest()
-    monkeypatch.setattr(wheel, "MICROMAMBA_URL", tmp_path.as_uri() + "/{}.tar.bz2")
+    monkeypatch.setattr(wheel, "find_channel_url", lambda _: tmp_path.as_uri())
     monkeypatch.setitem(wheel.MICROMAMBA_PINS, "x86-64", ("linux-64", sha256))
     return tmp_path
 
@@ -75,7 +76,7 @@ def test_python_trusts_the_certificate_authorities_of_the_system(host):
 
 
 def test_a_modified_micromamba_is_not_run(host):
-    with tarfile.open(host / "linux-64.tar.bz2", "w:bz2") as tar:
+    with tarfile.open(host / "linux-64" / wheel.MICROMAMBA_FILE, "w:bz2") as tar:
         tar.add(host / "python", "bin/micromamba")
     assert install(host) == 1
     assert not (host / "log").exists()
