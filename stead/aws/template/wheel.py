@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from builder.conda.download import find_channel_url
 from stead.aws.template.archive import RETRY_FUNCTION
 from stead.aws.template.fleet import S3_WHEEL, Fleet
 
@@ -57,14 +56,20 @@ retry {stead}/bin/python /run/fetch-wheel
 """
 
 
+def get_channel_url() -> str:
+    """Return the URL of conda-forge itself, because instances may not reach the user's mirror."""
+    import rattler  # This import is slow.
+
+    return rattler.Channel("conda-forge").base_url.rstrip("/")
+
+
 def render_wheel_install(fleet: Fleet, install_dir: str, extras: Sequence[str]) -> str:
     """Return an idempotent script that installs `bin/stead` below the directory `install_dir`."""
     platform, sha256 = MICROMAMBA_PINS[fleet.arch]
-    channel_url = find_channel_url({})  # The instances may not reach this machine's mirror.
     text = CREATE_VENV.format(
         retry=RETRY_FUNCTION,
         stead=install_dir,
-        url=f"{channel_url}/{platform}/{MICROMAMBA_FILE}",
+        url=f"{get_channel_url()}/{platform}/{MICROMAMBA_FILE}",
         sha256=sha256,
         series=PYTHON_SERIES,
         ca_bundle=fleet.os_image.ca_bundle,

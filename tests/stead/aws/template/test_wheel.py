@@ -44,7 +44,7 @@ def host(tmp_path, monkeypatch):
     with tarfile.open(archive, "w:bz2") as tar:
         tar.add(tmp_path / "micromamba", "bin/micromamba")
     sha256 = hashlib.sha256(archive.read_bytes()).hexdigest()
-    monkeypatch.setattr(wheel, "find_channel_url", lambda _: tmp_path.as_uri())
+    monkeypatch.setattr(wheel, "get_channel_url", tmp_path.as_uri)
     monkeypatch.setitem(wheel.MICROMAMBA_PINS, "x86-64", ("linux-64", sha256))
     return tmp_path
 
