@@ -11,7 +11,7 @@ again resumes.
     ring       a client for one supervisor of the fleet
     state      what that supervisor reports; `state.fleet` has the published declaration
     setup      what the SSH setup has found out and done on the hosts
-    site       the machines that build and store packages, and the private network
+    site       the machines that build and store packages, and the steps that need logins
     releases   the release of each service that is built from source
 
 "Plan" has two meanings: `fleet.plans` are the services' build recipes, and a `FleetPlan` has the
@@ -40,7 +40,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
 from stead.fleet.implied.needs import fetch_needs
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder, Releases
-from stead.fleet.packages.site import NetworkAccess, Site
+from stead.fleet.packages.site import HostSteps, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
 from stead.fleet.plan_text import show_steps
@@ -116,8 +116,8 @@ def apply_to_ring(
             takeover.take_over(ring, fleet, state, plan.declaration, step)
             state, options = ring.fetch_state(fleet.aws_roles), replace(options, yes=True)
             plan = read_plan(ring, built_fleet, state, options, setup, releases)
-    if site.network is not None:
-        plan.steps.extend(site.network.plan(plan.declaration, plan.state))
+    for part in site.host_steps:
+        plan.steps.extend(part.plan(plan.declaration, plan.state))
     # If this checkout lacks the last applied commit, the first step asks to confirm undoing it.
     plan.steps[:0] = plan_undo(plan, options)
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
@@ -128,7 +128,7 @@ def apply_to_ring(
             warn(with_next(obstacle))
     else:
         try:
-            revision = run_plan(ring, plan, options, site.network)
+            revision = run_plan(ring, plan, options, site.host_steps)
         finally:
             plan.notes.extend(report_transfers(ring, plan, options))
         if setup.failures:
@@ -320,7 +320,7 @@ def read_plan(
 
 
 def run_plan(
-    ring: Ring, plan: FleetPlan, options: ApplyOptions, network: NetworkAccess | None = None
+    ring: Ring, plan: FleetPlan, options: ApplyOptions, host_steps: Sequence[HostSteps] = ()
 ) -> int:
     """Confirm and run the steps, wait for the hosts, and return the revision."""
     confirm_plan(plan, options)
@@ -330,8 +330,8 @@ def run_plan(
     secrets.prepare(can_prompt=options.can_prompt)
     run_certificate_steps(ring, plan.certificates, log)
     run_restorations(ring, plan.restorations, log)
-    if network is not None:
-        network.prepare()
+    for part in host_steps:
+        part.prepare()
     revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
     secrets.grant_access()
     wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
@@ -341,8 +341,8 @@ def run_plan(
     if options.wait_s:
         ring.send(wait)
         secrets.remove_access()
-        if network is not None:
-            network.finish()
+        for part in host_steps:
+            part.finish()
     else:
         refuse_held_groups(plan, revision)
     return revision

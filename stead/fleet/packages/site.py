@@ -58,8 +58,11 @@ class HostAccess(Protocol):
     def log_in_to_any(self, preferred: Sequence[str]) -> Ssh: ...
 
 
-class NetworkAccess(Protocol):
-    """The private network of the fleet's SSH hosts. The other methods carry out the last plan."""
+class HostSteps(Protocol):
+    """Steps that need logins to the fleet's SSH hosts, such as those of the private network.
+
+    `prepare` and `finish` carry out the last plan.
+    """
 
     def plan(self, declaration: Declaration, state: RingState) -> list[Step]: ...
 
@@ -78,7 +81,7 @@ class Site(Struct, kw_only=True):
     assume_yes: bool = False
     own_depot: OwnDepot | None = None
     hosts: HostAccess | None = None
-    network: NetworkAccess | None = None
+    host_steps: Sequence[HostSteps] = ()
     build_environ: Mapping[str, str] = {}
     finish: Callable[[], None] | None = None  # The last step, once the services follow the file.
     builders: dict[str, Agent] = field(default_factory=dict)  # By target.

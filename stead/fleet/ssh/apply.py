@@ -20,6 +20,7 @@ from stead.fleet.plan_text import show_steps
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import record_hosts
+from stead.fleet.ssh.expulsion import SshRemovals
 from stead.fleet.ssh.network import SshNetwork
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
@@ -99,7 +100,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             assume_yes=options.yes,
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
-            network=SshNetwork(setup, member_ids),
+            host_steps=(SshNetwork(setup, member_ids), SshRemovals(connections)),
         )
         return apply_to_ring(SshRing(result, connections), fleet, options, result, site)
 

@@ -73,8 +73,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
     url = f"https://{host}:{DEPOT_PORT}"
     interface = "[::]" if is_ipv6 else "0.0.0.0"  # noqa: S104  Hosts must reach it.
     last_stamp = STARTED_FILE.read_text() if STARTED_FILE.exists() else ""
-    is_private = request.is_private or PRIVATE_OPTION in last_stamp
-    unit = render_depot_unit(interface, is_private=is_private)
+    unit = render_depot_unit(interface)
     stamp = f"{about.build()}\n{unit}"
     # With this token, the hosts download packages, and this one reports the running releases.
     if token := read_report_token(ROOT, url):
@@ -157,10 +156,9 @@ async def is_accepted(token: str) -> bool:
     return False
 
 
-def render_depot_unit(interface: str, *, is_private: bool) -> str:
-    options = f"{interface}:{DEPOT_PORT} --tls-cert {TLS_FILE} --tls-key {TLS_FILE}"
-    if is_private:
-        options += f" {PRIVATE_OPTION}"
+def render_depot_unit(interface: str) -> str:
+    tls_options = f"--tls-cert {TLS_FILE} --tls-key {TLS_FILE}"
+    options = f"{interface}:{DEPOT_PORT} {tls_options} {PRIVATE_OPTION}"
     text = render_unit(depot=True, program=PROGRAM, root="", url="")
     text = f"{UNIT_MARK}\n{text.replace(f'{LOOPBACK}:{DEPOT_PORT}', options)}"
     return adapt_to_selinux(text) if SYSTEM.has_selinux else text

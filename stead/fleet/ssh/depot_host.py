@@ -25,22 +25,21 @@ def is_depot_alive(state: FleetState | None) -> bool:
 
 
 def list_anonymous_hosts(
-    state: FleetState, upgraded_ids: Collection[str], awaited_keys: Collection[str]
+    fleet: FleetFile, state: FleetState, upgraded_ids: Collection[str]
 ) -> list[str]:
-    """Return the hosts that need packages, but may be too old for a private depot.
+    """Return the running hosts that need packages, but are too old for a private depot.
 
     The hosts in `upgraded_ids` are new enough, although they may not have reported that yet. An
-    absent host counts only if its key in [hosts] is one of `awaited_keys`.
+    absent host does not count: it keeps its releases, and the next apply upgrades it.
     """
-    new_ids = {*upgraded_ids}
-    new_ids |= {host.member_id for host in state.hosts if host.system.uses_depot_token}
-    names = {
-        host.member_id: key
-        for key, host in state.declaration.hosts.items()
-        if host.roles and key in awaited_keys
-    }
-    names |= {host.member_id: host.name for host in state.hosts if host.is_reachable and host.roles}
-    return [name for member_id, name in names.items() if member_id and member_id not in new_ids]
+    declared = state.declaration.hosts.items()
+    leaving_ids = {host.member_id for key, host in declared if key not in fleet.hosts}
+    return [
+        host.name
+        for host in state.hosts
+        if host.is_reachable and host.roles and not host.system.uses_depot_token
+        if host.member_id not in upgraded_ids and host.member_id not in leaving_ids
+    ]
 
 
 def choose_depot_host(

@@ -1,37 +1,115 @@
-"""Take removed hosts out of a fleet's ring, and replace the keys that they know."""
+"""Take hosts that have left a fleet's file out of its ring, and replace the keys that they know.
+
+removal_rules.py decides which ones `stead apply` takes out. A host is named by its *entry* in
+[hosts], such as `root@web1`, and in the ring by its member ID.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack
 
+from stead.fleet import cloud
+from stead.fleet.ring import RingState
+from stead.fleet.ssh import removal_rules, teardown
 from stead.fleet.ssh.connections import Connections
+from stead.fleet.ssh.earlier_hosts import list_earlier_hosts
 from stead.fleet.ssh.operations import ReplaceDepotToken
-from steadlib.cli.console import warn
+from stead.fleet.steps import Step
+from stead.hosts.operations import ExportRingKey
+from steadlib.cli.console import say
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.messages.access import GetJoinRules
 from supervisor.model.messages.ring import DepartRing
 
 
-def remove_members(connections: Connections, member_ids: Sequence[str]) -> None:
+class SshRemovals:
+    """The hosts that leave during one `stead apply`. Call `plan`, `prepare` and then `finish`."""
+
+    def __init__(self, connections: Connections) -> None:
+        self._connections = connections
+        self._member_ids: set[str] = set()
+
+    def plan(self, declaration: Declaration, state: RingState) -> list[Step]:
+        hosts = removal_rules.list_leaving_hosts(declaration, state)
+        self._member_ids = {host.member_id for host in hosts}
+        return list(map(removal_rules.describe_removal, hosts))
+
+    def prepare(self) -> None:
+        if self._member_ids:
+            update_key_copy(self._connections)
+
+    def finish(self) -> None:
+        if not self._member_ids:
+            return
+        connections = self._connections
+        state = connections.read_state(connections.contact)
+        member_ids = [
+            host.member_id
+            for host in removal_rules.list_leaving_hosts(state.fleet.declaration, state)
+            if host.member_id in self._member_ids and not removal_rules.list_services(host, state)
+        ]
+        entries = self._find_entries(member_ids)
+        surveys = teardown.survey_hosts(connections, list(entries.values()))
+        teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
+        expel_members(connections, member_ids)
+        stopped = {key for key, entry in entries.items() if entry not in connections.failures}
+        if names := state.name_members(set(member_ids) - stopped):
+            raise UnavailableError(
+                summarize_names(names),
+                "is expelled, but could not be stopped over SSH, and still has copies of secrets; "
+                "the rest of the file was applied",
+                next="stead host remove USER@HOST, or erase the host's disk",
+            )
+
+    def _find_entries(self, member_ids: Collection[str]) -> dict[str, str]:
+        """Return the entries that still lead to these members, by member ID."""
+        connections, entries = self._connections, dict[str, str]()
+
+        def identify(entry: str) -> None:
+            if (member_id := connections.open_member(entry).member_id) in member_ids:
+                entries[member_id] = entry
+
+        declared = connections.former_members
+        candidates = {declared[member_id] for member_id in member_ids if member_id in declared}
+        if not declared.keys() >= set(member_ids):  # An earlier revision has dropped a line.
+            candidates.update(list_earlier_hosts(connections.fleet))
+            candidates.difference_update(connections.fleet.hosts)
+            connections.add_former_hosts(candidates)
+        connections.try_each(identify, sorted(candidates), is_quiet=True)
+        return entries
+
+
+def update_key_copy(connections: Connections) -> None:
+    """Store the ring key for new AWS instances. Before an expulsion, this tests the access."""
+    if not connections.fleet.aws_roles:
+        return
+    contact, survey = connections.open_contact(), connections.survey(connections.contact)
+    cloud.load("ring_key").update_ring_key(
+        connections.fleet,
+        contact.call(ExportRingKey(connections.fleet.name)).decode(),
+        known_keys=survey.known_ring_keys,
+        has_join_rules=bool(contact.send(GetJoinRules()).text.strip()),
+    )
+
+
+def expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
     """Take members out of the ring, and replace the ring key and the depot's token."""
-    connections.choose_contact(connections.fleet.ssh_hosts)
+    if not member_ids:
+        return
     for member_id in member_ids:
         request = DepartRing(member=member_id, reason="it was removed from the fleet")
         connections.open_contact().send(request)
-    if connections.fleet.aws_roles:
-        warn(
-            "the ring key is not replaced, because new instances get it from AWS; next: if you no "
-            'longer trust the hosts, follow "Expel a host" in docs/reference/ring.md'
-        )
-        _replace_depot_token(connections)
-        return
-    try:
-        _expel_members(connections, member_ids)
-    finally:
-        _replace_depot_token(connections)  # `stead ring expel` cannot make up for this step.
+    # `stead ring expel` cannot make up for the later steps, so they also follow a failure.
+    with ExitStack() as later_steps:
+        later_steps.callback(_replace_depot_token, connections)
+        later_steps.callback(update_key_copy, connections)
+        _replace_ring_key(connections, member_ids)
 
 
 def _replace_depot_token(connections: Connections) -> None:
@@ -41,20 +119,16 @@ def _replace_depot_token(connections: Connections) -> None:
         connections.open_member(entry).call(ReplaceDepotToken(declaration.depot_url))
 
 
-def _expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
+def _replace_ring_key(connections: Connections, member_ids: Sequence[str]) -> None:
     contact = connections.open_contact()
     for index, member_id in enumerate(member_ids):
         commands = [f"stead ring expel --keep-tokens {other}" for other in member_ids[index:]]
         try:
             reply = contact.send(ExpelMember(member=member_id, keeps_tokens=True))
-            if secrets := sorted({f"{item.group}:{item.key}" for item in reply.secrets}):
-                warn(
-                    f"{reply.name} could read {summarize_names(secrets)}; next: if it may be "
-                    "compromised, replace each secret with stead apply --rotate NAME"
-                )
             if reply.waiting_for:
                 cause = f"did not confirm the ring key that locks {reply.name} out"
                 raise UnavailableError(summarize_names(reply.waiting_for), cause)
         except SteadError as error:
             error.next = "; then ".join(filter(None, [error.next, *commands]))
             raise
+        say(f"expelled {reply.name}, and replaced the ring key")

@@ -27,7 +27,6 @@ class DepotAccess(Struct, frozen=True):
 class StartDepot(Operation[DepotAddress], tag="start_depot"):
     address: str  # The IP address at which the other hosts reach this one.
     origin_keys: tuple[str, ...]
-    is_private: bool = False  # A depot that is private already stays so.
 
 
 class ReplaceDepotToken(Operation[None], tag="replace_depot_token"):

@@ -77,13 +77,17 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     def supports_private_depot(self) -> bool:
         return parse_version(self.system.stead_version) >= FIRST_PRIVATE_VERSION
 
+    @property
+    def known_ring_keys(self) -> frozenset[str]:
+        return self.ring_keys | self.former_ring_keys
+
     def is_in_ring(self, ring: str) -> bool:
         return any(key.rpartition("-")[0] == ring for key in self.ring_keys)
 
 
 def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
     """Raise ConflictError unless every host is unused or belongs to the same ring of this name."""
-    members = {host: survey.ring_keys for host, survey in surveys.items() if survey.ring_keys}
+    members = {host: survey.known_ring_keys for host, survey in surveys.items() if survey.ring_keys}
     for host, survey in surveys.items():
         if others := {key.rpartition("-")[0] for key in survey.ring_keys} - {ring}:
             raise ConflictError(
@@ -94,11 +98,11 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
                 host, f"has a supervisor outside the ring {ring}", next=ERASE_ADVICE
             )
     for host, keys in members.items():
-        # Hosts that share no revision of the ring key cannot talk to each other.
+        # The hosts of one ring have had a revision of its key in common.
         if strangers := [other for other in members if keys.isdisjoint(members[other])]:
             raise ConflictError(
                 f"{host} and {strangers[0]}",
-                f"belong to different rings that are both named {ring}, or one was expelled",
+                f"belong to different rings that are both named {ring}",
                 next=f"find the host that stead ring members does not list, and {ERASE_ADVICE}",
             )
 
@@ -106,12 +110,34 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
 def check_removed_hosts(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
     """Raise ConflictError if a host was removed from another ring, whose state it still has."""
     members = [survey for survey in surveys.values() if survey.ring_keys]
-    known_keys = {key for survey in members for key in survey.ring_keys | survey.former_ring_keys}
+    known_keys = {key for survey in members for key in survey.known_ring_keys}
     for host, survey in surveys.items():
         was_removed = bool(survey.former_ring_keys) and not survey.ring_keys
         if was_removed and survey.former_ring_keys.isdisjoint(known_keys):
             cause = f"was removed from a ring that no reachable host of {ring} has been in"
             raise ConflictError(host, cause, next=ERASE_ADVICE)
+
+
+def list_hosts_with_replaced_keys(surveys: Mapping[str, HostSurvey]) -> list[str]:
+    """Return the hosts that were absent or expelled when the ring replaced its key."""
+    members = {host: survey for host, survey in surveys.items() if survey.ring_keys}
+    # A host that was removed and has returned may have erased a key that it has again.
+    replaced_keys = {
+        key for survey in members.values() for key in survey.former_ring_keys - survey.ring_keys
+    }
+    return [host for host, survey in members.items() if survey.ring_keys <= replaced_keys]
+
+
+def check_replaced_keys(surveys: Mapping[str, HostSurvey]) -> None:
+    """Raise ConflictError if a host runs with a replaced key. A stopped one gets the new key."""
+    for host in list_hosts_with_replaced_keys(surveys):
+        if surveys[host].runs_supervisor:
+            raise ConflictError(
+                host,
+                "runs with a ring key that has been replaced, so it may have been expelled",
+                next="if you trust it, run systemctl stop stead there, and apply the file again; "
+                "otherwise, remove it from [hosts]",
+            )
 
 
 def check_depot_host(host: str, survey: HostSurvey) -> None:

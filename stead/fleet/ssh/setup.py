@@ -20,6 +20,7 @@ from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive, list_a
 from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import PROBED_RELEASE, HostSurvey
+from stead.fleet.ssh.teardown import ERASE_RING_KEYS_SCRIPT
 from stead.fleet.steps import Step
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
@@ -28,8 +29,7 @@ from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
-from steadlib.cli.console import warn
-from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, ErrorCode, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
@@ -68,6 +68,7 @@ class Setup:
             check_host_requirements(login, survey.system, runs_services=True, web=False)
         rules.check_membership(self.fleet.name, self.surveys)
         rules.check_removed_hosts(self.fleet.name, self.surveys)
+        rules.check_replaced_keys(self.surveys)
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
@@ -140,6 +141,7 @@ class Setup:
         with assign_addresses(members, settings):
             connections.try_each(lambda entry: self._join(entry, members))
         if self.depot_host in connections.usable:
+            self._refuse_older_hosts()
             connections.try_each(self._start_depot, [self.depot_host])
         # Whether the fleet is isolated by default is stored in the ring. If all supervisors were
         # stopped, that is known only now, and the hosts may need further programs.
@@ -177,7 +179,9 @@ class Setup:
 
     def _list_key_holders(self) -> list[str]:
         """Return the usable hosts that have the ring key, and so belong to the ring."""
-        return [entry for entry in self.connections.usable if self.surveys[entry].ring_keys]
+        outdated = rules.list_hosts_with_replaced_keys(self.surveys)
+        usable = [entry for entry in self.connections.usable if entry not in outdated]
+        return [entry for entry in usable if self.surveys[entry].ring_keys]
 
     def _refuse_second_ring(self, entries: list[str]) -> None:
         """Raise an error if one of these hosts cannot be asked, and may have the ring's state.
@@ -216,9 +220,13 @@ class Setup:
             source = new_hosts.pop(0)
             open_agent(source).call(operations.GenerateRingKey(self.fleet.name))
         key = open_agent(source).call(operations.ExportRingKey(self.fleet.name))
-        self.connections.try_each(
-            lambda entry: open_agent(entry).call(operations.ImportKey(key)), new_hosts
-        )
+
+        def import_key(entry: str) -> None:
+            if self.surveys[entry].ring_keys:  # The ring has replaced them.
+                self.connections.log_in(entry).run(ERASE_RING_KEYS_SCRIPT)
+            open_agent(entry).call(operations.ImportKey(key))
+
+        self.connections.try_each(import_key, new_hosts)
 
     def _join(self, entry: str, members: Sequence[HostConnection]) -> None:
         host = self.connections.open_member(entry)
@@ -241,32 +249,33 @@ class Setup:
         )
 
     def _start_depot(self, entry: str) -> None:
-        """Start the depot, which is private unless an older host could no longer use it."""
-        host, older_hosts = self.connections.open_member(entry), self._list_older_hosts(entry)
-        request = StartDepot(get_ip(host), self.fleet.origin_keys, is_private=not older_hosts)
+        host = self.connections.open_member(entry)
+        request = StartDepot(get_ip(host), self.fleet.origin_keys)
         self.depot = depot = host.call(request, told=host.say)
-        if older_hosts and not self.surveys[entry].has_private_depot:
-            warn(
-                "the depot still allows downloads without a token, because "
-                f"Stead on {summarize_names(older_hosts)} may be too old to send one; next: "
-                "upgrade it, and apply the file again"
-            )
         self.connections.try_each(partial(self._await_depot_token, depot))
 
-    def _list_older_hosts(self, depot_entry: str) -> list[str]:
-        """Return the names of the hosts whose version of Stead needs an open depot."""
-        connections = self.connections
-        depot_host = connections.open_member(depot_entry)
-        if not self.surveys[depot_entry].supports_private_depot:
-            return [depot_host.shown_name]
-        upgraded_ids = {
-            connections.open_member(entry).member_id
-            for entry in connections.usable
-            if self.surveys[entry].supports_private_depot
-        }
-        # An existing depot stays open for an absent host, but no new one is opened on a guess.
-        awaited_keys = self.fleet.hosts if self.surveys[depot_entry].has_own_depot else ()
-        return list_anonymous_hosts(depot_host.send(GetFleet()), upgraded_ids, awaited_keys)
+    def _refuse_older_hosts(self) -> None:
+        """Raise an error if the depot cannot become private, because of a host's version."""
+        connections, depot_survey = self.connections, self.surveys[self.depot_host]
+        depot_host = connections.open_member(self.depot_host)
+        older_hosts = []
+        if not depot_survey.supports_private_depot:
+            older_hosts = [depot_host.shown_name]
+        elif not depot_survey.has_private_depot:
+            upgraded_ids = {
+                connections.open_member(entry).member_id
+                for entry in connections.usable
+                if self.surveys[entry].supports_private_depot
+            }
+            state = depot_host.send(GetFleet())
+            older_hosts = list_anonymous_hosts(self.fleet, state, upgraded_ids)
+        if older_hosts:
+            raise ConflictError(
+                summarize_names(older_hosts),
+                "must have Stead 0.6 or later, because the depot admits only hosts with a token; "
+                "nothing was published",
+                next="upgrade Stead there, or remove the host's line, and apply the file again",
+            )
 
     def _await_depot_token(self, depot: DepotAddress, entry: str) -> None:
         """Wait until the depot admits a host. Any other problem shows when it needs a package."""

@@ -36,6 +36,15 @@ chmod -R u+w "$state/stead/people"
 rm -rf --one-file-system "$state/stead/people"
 rmdir -p "$state/stead" 2>/dev/null || true
 """
+# These are the rendered files and the keys of certificates, which a supervisor writes again.
+DELETE_SECRETS_SCRIPT: Final = """
+for service in /hab/svc/*/; do
+    cd "$service" 2>/dev/null || continue
+    rm -rf --one-file-system config config_install files hooks run || exit
+    [ -d data/certificates ] || continue
+    find data/certificates -mindepth 2 -maxdepth 2 -name privkey.pem -delete || exit
+done
+"""
 # An empty file keeps the name of each key, so that the host can return only to the same ring.
 ERASE_RING_KEYS_SCRIPT: Final = """
 cd /hab/cache/keys || exit 0
@@ -165,6 +174,7 @@ def stop_hosts(
             host.call(StopHost())
             if leaves_ring:
                 host.ssh.run(ERASE_RING_KEYS_SCRIPT)
+                host.ssh.run(DELETE_SECRETS_SCRIPT)
             host.say("stopped")
         elif remaining := host.call(PurgeHost()):
             raise StorageError(

@@ -58,7 +58,26 @@ def has_job_finished(lab, host):
     return lab.run(host, f"test -e {DATA}/finished").returncode == 0
 
 
-def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, ann):
+def remove_with_command(laptop, host):
+    laptop.run("host", "remove", host, "--yes")
+    laptop.commit()
+
+
+def remove_with_commit(laptop, host):
+    laptop.commit("fleet.toml", format_hosts(host), "")
+    laptop.run("apply", "--yes")
+
+
+def remove_with_two_applies(laptop, host):
+    laptop.commit("fleet.toml", format_hosts(host), "")
+    laptop.run("apply", "--yes", "--wait", "0")
+    laptop.run("apply", "--yes")
+
+
+@pytest.mark.parametrize(
+    "remove", [remove_with_command, remove_with_commit, remove_with_two_applies]
+)
+def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, ann, remove):
     first, second = lab.boot(2)
     create_repository(ann, first, second)
     ann.commit("web/plan.toml", new=JOB)
@@ -75,12 +94,13 @@ def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, an
     assert list_packages(lab, first, token) == "200"
 
     start_job(lab, second)
-    ann.run("host", "remove", second, "--yes")
+    remove(ann, second)
     assert has_job_finished(lab, second)
+    assert lab.run(second, "grep -rl --exclude-dir=logs crimson /hab").stdout == ""
     assert read_ring_keys(lab, second, "*") == ""
     assert read_ring_keys(lab, first) not in ("", key)
     assert list_packages(lab, first, token) == "401"
-    ann.commit()
+    ann.run("apply", "--dry-run")
 
     ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{format_hosts(second)}")
     ann.commit("web/src/word", "first", "second")
@@ -97,7 +117,7 @@ def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, an
     assert has_job_finished(lab, first)
 
 
-def test_a_lost_host_is_expelled_only_while_the_ring_knows_its_login(lab, ann):
+def test_a_lost_host_is_expelled_and_returns_only_when_it_is_listed_and_stopped(lab, ann):
     first, second = lab.boot(2)
     create_repository(ann, first, second)
     ann.run("apply")
@@ -105,7 +125,16 @@ def test_a_lost_host_is_expelled_only_while_the_ring_knows_its_login(lab, ann):
     lab.power_off(second)
     ann.run("host", "remove", second, "--yes")
     assert read_ring_keys(lab, first) not in ("", key)
-    ann.run("host", "remove", second, "--yes", code=Exit.UNAVAILABLE)
+    ann.run("host", "remove", second, "--yes", code=Exit.UNAVAILABLE)  # Its login is forgotten.
+
+    lab.power_on(second)
+    ann.commit("fleet.toml", "[hosts]\n", f"[hosts]\n{format_hosts(second)}")
+    ann.commit("web/src/word", "first", "second")
+    ann.run("apply", "--yes", code=Exit.CONFLICT)
+    lab.run_checked(second, "systemctl stop stead")
+    ann.run("apply", "--yes")
+    assert read_ring_keys(lab, second) == read_ring_keys(lab, first)
+    ann.run("status")
 
 
 def start_older_fleet(lab, ann, hosts):
@@ -142,17 +171,21 @@ def test_an_upgrade_closes_the_depot_without_a_failed_request(lab, ann):
 
 
 @pytest.mark.cold
-def test_the_depot_stays_open_until_the_last_older_host_has_left(lab, ann):
-    first, second = hosts = lab.boot(2)
+def test_the_depot_closes_although_an_older_host_is_absent(lab, ann):
+    first, second, third = hosts = lab.boot(3)
     start_older_fleet(lab, ann, hosts)
     lab.power_off(second)
+    lab.run_checked(third, "mv /home/deploy/.ssh /home/deploy/keys")
     with request_greetings(lab, first) as responses:
+        # The third host runs, but cannot be upgraded.
+        ann.run("apply", "--yes", code=Exit.CONFLICT)
+        (lab.get_root(third) / "home/deploy/keys").rename(lab.get_root(third) / "home/deploy/.ssh")
         ann.run("apply", "--yes", code=Exit.UNAVAILABLE)
-        assert list_packages(lab, first) == "200"
+        assert list_packages(lab, first) == "401"
         lab.power_on(second)
         until(
             "the older host serves",
-            lambda: not ann.run("status", code=None).returncode,
+            lambda: lab.get(second, "greeter.test:8000", secure=False) == "one fine",
             within_s=120,
             interval_s=2,
         )
@@ -161,4 +194,3 @@ def test_the_depot_stays_open_until_the_last_older_host_has_left(lab, ann):
         ann.run("apply")
     assert set(responses) == {"one fine"}
     assert read_ring_keys(lab, second, "*") == ""
-    assert list_packages(lab, first) == "401"

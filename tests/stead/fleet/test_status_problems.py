@@ -131,7 +131,7 @@ def test_the_suggested_command_removes_a_retired_host(fleet):
 
     (problem,) = (item for item in list_problems(host) if item["kind"] == "host retired")
     (command,) = re.findall(r"stead (.*)", problem["next_step"])
-    assert command == "ring depart h3"
+    assert command == "ring expel --keep-tokens h3"
     assert host.stead(*command.split()).returncode == 0
     fleet.wait(10)
     assert "host retired" not in [item["kind"] for item in list_problems(host)]

@@ -138,9 +138,8 @@ class Observer:
             if host.is_reachable:
                 continue
             kind = ProblemKind.HOST_LOST if host.roles else ProblemKind.HOST_RETIRED
-            next_step = (
-                f"start the host; if it is permanently lost: stead ring depart {host.target}"
-            )
+            command = outcome.format_removal_command(self._declaration, host)
+            next_step = f"start the host; if it is permanently lost: {command}"
             if host.member_id in listed:
                 next_step = (
                     "start the host or restore its network; if it is permanently lost, replace it "

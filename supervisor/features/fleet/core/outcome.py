@@ -107,11 +107,21 @@ def suggest_member(key: str, declaration: Declaration, hosts: Sequence[FleetHost
     return find_nearest(key, (host.name for host in unlisted)) or ""
 
 
+def format_removal_command(declaration: Declaration, host: FleetHost) -> str:
+    """Return the command that takes a lost member out of the ring."""
+    # An expulsion alone would leave new AWS instances with the former ring key.
+    has_aws_roles = any(map(declaration.get_aws_settings, declaration.roles))
+    if host.member_id in declaration.former_hosts and not has_aws_roles:
+        return f"stead ring expel --keep-tokens {host.target}"
+    return f"stead ring depart {host.target}"
+
+
 def examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]:
     # A host holds up the command only if it has a role, or can still unload a service.
     is_needed = bool(host.roles or (host.services and host.is_reachable))
     if not (host.is_reachable or is_needed) and host.member_id in declaration.former_hosts:
-        text = f"unreachable, and not in the file; if it is lost: stead ring depart {host.target}"
+        command = format_removal_command(declaration, host)
+        text = f"unreachable, and not in the file; if it is lost: {command}"
         yield Finding(Kind.NOTICE, text, host.label)
     elif not host.is_reachable:
         hint = "start the host, which then converges by itself, or remove it from the file"

@@ -46,21 +46,18 @@ def test_an_existing_fleet_without_plans_gets_no_depot():
     assert choose(IDENT, Declaration(), is_new=True) == "me@a"
 
 
-def test_the_depot_stays_open_only_for_an_older_host_that_needs_it():
-    def can_close(upgraded_ids=(), *, is_awaited=True, is_in_ring=True, roles=("web",), **fields):
+def test_only_a_running_older_host_that_needs_the_depot_keeps_it_from_closing():
+    def can_close(upgraded_ids=(), *, listed="me@a", roles=("web",), **fields):
         fields = {"is_reachable": True, "roles": list(roles), **fields}
         host = FleetHost(name="a", member_id="id", is_supported=True, **fields)
         declaration = Declaration(hosts={"me@a": DeclaredHost(roles, "id")})
-        hosts = [host] if is_in_ring else []
-        state = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=hosts)
-        return not list_anonymous_hosts(state, upgraded_ids, ["me@a"] if is_awaited else [])
+        state = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=[host])
+        fleet = parse_fleet_file({"hosts": {listed: []}}, "fleet.toml")
+        return not list_anonymous_hosts(fleet, state, upgraded_ids)
 
     assert not can_close()
-    assert not can_close(is_awaited=False)
-    assert not can_close(is_reachable=False)
-    assert not can_close(is_in_ring=False)
-    assert can_close(is_awaited=False, is_reachable=False)
-    assert can_close(is_awaited=False, is_in_ring=False)
+    assert can_close(is_reachable=False)
+    assert can_close(listed="me@b")
     assert can_close(roles=())
     assert can_close(["id"])
     assert can_close(system=HostSystem(uses_depot_token=True))

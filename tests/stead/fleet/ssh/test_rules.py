@@ -46,6 +46,21 @@ def test_a_removed_host_brings_its_state_into_no_other_ring(other):
         rules.check_removed_hosts("shop", surveys)
 
 
+def test_a_host_that_has_missed_a_new_ring_key_gets_it_once_it_is_stopped():
+    member = survey(keys="shop-2", former_keys="shop-1", supervisor="active")
+    surveys = {"a": member, "b": survey(keys="shop-1", services="web")}
+    rules.check_membership("shop", surveys)
+    rules.check_replaced_keys(surveys)
+    assert rules.list_hosts_with_replaced_keys(surveys) == ["b"]
+    with pytest.raises(ConflictError):
+        rules.check_replaced_keys({"a": member, "b": survey(keys="shop-1", supervisor="active")})
+
+
+def test_a_key_that_only_a_returning_host_has_erased_is_current():
+    surveys = {"a": survey(keys="shop-1"), "b": survey(keys="shop-1", former_keys="shop-1")}
+    assert not rules.list_hosts_with_replaced_keys(surveys)
+
+
 @pytest.mark.parametrize("facts", [{"depot_unit": "[Unit]"}, {"ports": f"{rules.DEPOT_PORT:X}"}])
 def test_another_depot_is_not_replaced(facts):
     with pytest.raises(ConflictError):
