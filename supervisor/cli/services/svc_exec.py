@@ -48,11 +48,11 @@ FINAL_EXEC: Final = re.compile(
 COMMAND: Final = (
     r"""(?:'[^']*'|"(?:[^"\\]|\\.)*"|\$\([^()]*\)|\\.|[<>]&|\|(?!\|)|(?<=\S)#|[^\n\\'"&|;()#])++"""
 )
-# Matches a command and its `&&`, up to the start of the next command.
-AND_COMMAND: Final = re.compile(rf"({COMMAND})&&(?:\s|\\\n)*+", re.DOTALL)
-# Matches the end of a script if it has the form `cd app && migrate && exec server`.
-FINAL_AND_LIST: Final = re.compile(
-    rf"^(?P<commands>(?:{AND_COMMAND.pattern})+)"
+# Matches a command and its `&&` or `;`, up to the start of the next command.
+LIST_ITEM: Final = re.compile(rf"({COMMAND})(&&(?:\s|\\\n)*+|;(?:[ \t]|\\\n)*+)", re.DOTALL)
+# Matches the end of a script if it has the form `cd app && migrate; exec server`.
+FINAL_LIST: Final = re.compile(
+    rf"^(?P<commands>(?:{LIST_ITEM.pattern})+)"
     rf"(?P<prefix>(?:\w+={SHELL_WORD} +)*exec) +(?!\d*[<>]){COMMAND}(?:#[^\n]*)?\s*\Z",
     re.MULTILINE | re.DOTALL,
 )
@@ -63,6 +63,9 @@ ASSIGNMENTS: Final = re.compile(
 ENVIRONMENT_BUILTINS: Final = frozenset(
     {".", "source", "eval", "cd", "pushd", "export", "readonly", "declare", "read", "set", "unset"}
     | {"umask", "ulimit", "exec"}
+)
+SHELL_KEYWORDS: Final = frozenset(
+    {"if", "then", "elif", "else", "fi", "for", "while", "until", "do", "done", "esac", "{", "}"}
 )
 
 
@@ -143,7 +146,7 @@ def rewrite_run_hook(hook: str) -> tuple[list[str], str] | None:
     `exec`.
     """
     shebang = SHELL_SHEBANG.match(hook)
-    start = _shorten_and_list(hook)
+    start = _shorten_list(hook)
     if start is None and (final_exec := FINAL_EXEC.search(hook)):
         start = hook[: final_exec.start()] + final_exec["prefix"]
     if shebang is None or start is None:
@@ -154,25 +157,35 @@ def rewrite_run_hook(hook: str) -> tuple[list[str], str] | None:
     return shebang["shell"].split(), script
 
 
-def _shorten_and_list(hook: str) -> str | None:
-    """Return a hook that ends with `A && exec B` up to its `exec`, or None if that is unsafe.
+def _shorten_list(hook: str) -> str | None:
+    """Return a hook that ends with `A && exec B` or `A; exec B` up to its `exec`, if that is safe.
 
     A is kept only if it prepares the environment. A program, such as a migration, has already run
     for the service, and cannot change the shell's environment.
     """
-    and_list = FINAL_AND_LIST.search(hook)
-    if and_list is None:
+    final_list = FINAL_LIST.search(hook)
+    if final_list is None:
         return None
-    start = hook[: and_list.start()]
+    start = hook[: final_list.start()]
     if start.rstrip().endswith(("\\", "|")):
         return None  # The list continues an earlier line.
-    for command in map(str.strip, AND_COMMAND.findall(and_list["commands"])):
+    follows_program = depends_on_program = False
+    for command, separator in LIST_ITEM.findall(final_list["commands"]):
         words = ASSIGNMENTS.sub("", command.replace("\\\n", "").strip(), count=1).split()
         if not words or words[0] in ENVIRONMENT_BUILTINS:
-            start += f"{command} && "
+            start += f"{command.strip()}{'; ' if separator.startswith(';') else ' && '}"
+            depends_on_program |= follows_program
+        elif words[0] in SHELL_KEYWORDS:
+            return None  # The commands of a condition or a loop cannot be taken apart.
         elif re.search(rf"(?m)^\s*(?:function +)?{re.escape(words[0])} *[({{]", start):
             return None  # A shell function may do both.
-    return start + and_list["prefix"]
+        else:
+            follows_program = True
+        if separator.startswith(";"):
+            if depends_on_program:
+                return None  # In `test -f env && . env; exec B`, B starts with or without `env`.
+            follows_program = False
+    return start + final_list["prefix"]
 
 
 def build_popen_args(
