@@ -101,6 +101,7 @@ TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret"
 FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts", "aws"),
     *("isolate", "private-network", "certificates", "certificates-trust", "trusted-proxies"),
+    "public-packages",
     *BACKUP_KEYS,
     *REBOOT_KEYS,
 )
@@ -160,6 +161,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     builder: str = ""  # The login of the machine that builds them, if the file chooses one.
     plans: dict[str, PlanSource] = {}  # By service. Until it is built, its ident is a placeholder.
     depot_url: str
+    has_public_packages: bool = False  # Whether anyone may download builds from an outside depot.
     origin_keys: tuple[str, ...]  # The texts of the keys.
     users: tuple[str, ...]
     isolate: bool | None = None  # protection.py has the defaults of these two.
@@ -353,6 +355,7 @@ def parse_fleet_file(
         builder=settings.text("builder", ""),
         plans=plans,
         depot_url=settings.text("depot", ""),
+        has_public_packages=settings.flag("public-packages", default=False),
         origin_keys=tuple(
             read_origin_key(entry, Path(file).parent, settings.subject)
             for entry in settings.texts("origin_keys", ())

@@ -35,7 +35,7 @@ OMITTED_KEYS = {
     "certificates-trust",
     *("load_balancers", "alarms", "error_counter"),
     # The command resolves these before it plans, so no supervisor sees them.
-    *("plan", "origin", "builder"),
+    *("plan", "origin", "builder", "public-packages"),
 }
 
 

@@ -97,6 +97,7 @@ def build_environment_tables() -> dict[str, Schema]:
         "name": describe(text, "The name of the ring"),
         "origin": describe(text, "The origin of the packages that are built from plans"),
         "depot": describe(text, "The URL of an outside depot"),
+        "public-packages": describe(flag, "Whether anyone may download the builds from that depot"),
         "builder": describe(text, "The machine that builds the plans, as USER@HOST"),
         "origin_keys": describe(TEXTS, "The public keys that the hosts trust, or their paths"),
         "users": describe(TEXTS, "Further system users that the hosts create"),

@@ -34,12 +34,14 @@ from stead.hosts.transfer import download
 from steadlib import about
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, UnavailableError, UsageError
-from steadlib.files import make_dirs, write_atomic
+from steadlib.files import make_dirs, read_optional, write_atomic
 from steadlib.http.connection import LOOPBACK
+from steadlib.limits import TOML_MAX
 from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.options import send
+from supervisor.features.fleet.depot_token_file import locate_token, parse_token, store_token
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 
@@ -244,11 +246,22 @@ class LocalDepot:
         return bool(self._list_pids())
 
     def start(self) -> None:
-        if self.is_running:
-            return
+        """Start the depot. It is private, because the machine's other users can connect to it."""
+        token_file = locate_token(self._machine.root)
+        if not (self.is_running and token_file.exists()):
+            self._restart()
+        if not parse_token(read_optional(token_file, limit=TOML_MAX) or b"", self.url):
+            token = own_depot.create_token(STEAD, self._data_option, "read", "10y")
+            store_token(self._machine.root, self.url, token)
+
+    def _restart(self) -> None:
+        self.stop()
+        for _ in poll_until(time.monotonic() + STOP_TIMEOUT_S, POLL_S):
+            if not self.is_running:
+                break
         port = self._machine.choose_port("depot")
         self.url = f"http://{LOOPBACK}:{port}"
-        options = (self._data_option, f"--listen={LOOPBACK}:{port}")
+        options = (self._data_option, f"--listen={LOOPBACK}:{port}", "--private")
         process = self._machine.spawn("depot", ["depot", "serve", *options])
         for _ in poll_until(time.monotonic() + START_TIMEOUT_S, POLL_S):
             with suppress(OSError), socket.create_connection((LOOPBACK, port)):

@@ -347,10 +347,13 @@ class ReleaseFinder:
         self._record_step(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
         if self._is_dry_run:
             return None
-        from stead.fleet.packages import building  # Most commands build nothing.
+        from stead.fleet.packages import building, visibility  # Most commands build nothing.
 
         self._site.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
+        if self._site.own_depot is None and not fleet.plans[name].is_shipped:
+            previous = self._state.fleet.declaration.list_built_releases().get(name)
+            visibility.refuse_public_upload(fleet, previous, target)
         job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
         builder = job.open_builder(self._options.accepted, sandbox=self._options.sandbox)
         release = job.build(builder, force=name in self._options.rebuilt)

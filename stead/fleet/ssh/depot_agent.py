@@ -49,7 +49,7 @@ from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
 from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
-from supervisor.features.fleet.depot_token import store_token
+from supervisor.features.fleet.depot_token_file import store_token
 from supervisor.features.fleet.messages import ShareDepotToken
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 

@@ -7,37 +7,17 @@ is encrypted, so every member gets the token, however it has joined, and nobody 
 from __future__ import annotations
 
 from contextlib import suppress
-from pathlib import Path
-from typing import Final
 
-from depot.address import parse_server
-from hart.root import Root
 from steadlib.errors import InputError
-from steadlib.files import write_atomic
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.core.document import read_document
+from supervisor.features.fleet.depot_token_file import locate_token, parse_token
 from supervisor.features.fleet.messages import ShareDepotToken
 from supervisor.model.groups.fact_view import DEPOT_TOKEN_FACT, read_host_fact
-
-TOKEN_FILE: Final = "depot-token"  # noqa: S105  Like the fact, it has the URL and the token.
-
-
-def locate_token(root: Root) -> Path:
-    return root.sup / TOKEN_FILE
-
-
-def store_token(root: Root, url: str, token: str) -> None:
-    write_atomic(locate_token(root), f"{url} {token}".encode(), mode=0o600)
-
-
-def parse_token(text: bytes, url: str) -> str:
-    """Return the token if it is for this depot, and otherwise "". No other depot may receive it."""
-    own_url, _, token = text.decode(errors="replace").partition(" ")
-    return token if parse_server(own_url) == parse_server(url) else ""
 
 
 class DepotToken(HostPart):
@@ -56,6 +36,8 @@ class DepotToken(HostPart):
 
     def find(self, url: str) -> str:
         """Return the token for a depot, or "" if no member has one."""
+        if token := parse_token(self.facts().get(DEPOT_TOKEN_FACT, b""), url):
+            return token  # This host runs the depot, and may not have published its token yet.
         host, declared_id = self._host, self._find_declared_member()
         # A replaced host may have had the same address, and so a token for the same URL.
         members = sorted(

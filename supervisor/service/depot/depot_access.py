@@ -22,6 +22,7 @@ from copy import copy
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self
+from urllib.parse import urlsplit
 
 from depot.address import get_plaintext_token_warning, parse_server
 from depot.channels import UNSTABLE
@@ -45,6 +46,7 @@ from hart.target import host_target
 from steadlib.background import import_in_thread, run_in_thread
 from steadlib.cli.console import warn
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
+from steadlib.http.loopback import is_loopback
 from steadlib.limits import DEPOT_CONNECT_S, DEPOT_READ_S, PIPELINE_RELEASES
 from steadlib.linux.account import clean_environment, get_current_account
 from steadlib.recovery import Recovery, classify_error
@@ -137,8 +139,10 @@ class Depots:
             client_settings = ClientSettings(
                 request_s=timeout_s, read_s=timeout_s, backoff=Backoff(tries=1, connect_tries=1)
             )
-        # A fleet file cannot name a CA, so only a depot that Stead runs has one.
-        is_run_by_stead = is_declared and bool(self.declared_authority)
+        # A fleet file cannot name a CA, so only a depot that Stead runs has one. That of a
+        # `localhost` fleet is on loopback instead.
+        is_local = is_loopback(urlsplit(depot_url).hostname or "")
+        is_run_by_stead = is_declared and (bool(self.declared_authority) or is_local)
         shared_token = self._find_shared_token(depot_url) if is_run_by_stead else ""
         own_token = with_token or shared_token or (token if is_own_depot else None)
         proxy = self._getenv("STEAD_PROXY")

@@ -96,7 +96,9 @@ def test_a_removed_host_finishes_its_job_loses_its_access_and_can_return(lab, an
     start_job(lab, second)
     remove(ann, second)
     assert has_job_finished(lab, second)
-    assert lab.run(second, "grep -rl --exclude-dir=logs crimson /hab").stdout == ""
+    assert (
+        lab.run(second, "grep -rl --exclude-dir=logs --exclude-dir=pkgs crimson /hab").stdout == ""
+    )
     assert read_ring_keys(lab, second, "*") == ""
     assert read_ring_keys(lab, first) not in ("", key)
     assert list_packages(lab, first, token) == "401"

@@ -7,7 +7,8 @@ import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -140,6 +141,10 @@ def test_each_commit_runs_on_this_machine_and_a_purge_leaves_nothing(fleet):
     assert pid in fleet.list_processes()
     assert fleet.git("status", "--porcelain") == ""
     fleet.run("status")
+    port = int((fleet.directory / ".stead/shop-local/depot.port").read_text())
+    with closing(HTTPConnection("127.0.0.1", port, timeout=30)) as other_user:
+        other_user.request("GET", "/v1/depot/pkgs/shop")
+        assert other_user.getresponse().status == 401
 
     assert fleet.apply() == []
     assert fleet.read_instance() == (first, pid)

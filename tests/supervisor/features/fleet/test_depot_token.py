@@ -10,7 +10,8 @@ from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
 from steadlib.errors import DeniedError
 from steadlib.server.tls import TlsFiles
 from supervisor.base import clock
-from supervisor.features.fleet.depot_token import DepotToken, store_token
+from supervisor.features.fleet.depot_token import DepotToken
+from supervisor.features.fleet.depot_token_file import store_token
 from supervisor.service.depot.depot_access import Depots
 from tests.support.depot.private_packages import PrivateOrigins, iter_endpoints
 from tests.support.depot.running_depot import running_depot
