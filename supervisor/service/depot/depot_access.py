@@ -142,7 +142,7 @@ class Depots:
         # A fleet file cannot name a CA, so only a depot that Stead runs has one. That of a
         # `localhost` fleet is on loopback instead.
         is_local = is_loopback(urlsplit(depot_url).hostname or "")
-        is_run_by_stead = is_declared and (bool(self.declared_authority) or is_local)
+        is_run_by_stead = is_local or (is_declared and bool(self.declared_authority))
         shared_token = self._find_shared_token(depot_url) if is_run_by_stead else ""
         own_token = with_token or shared_token or (token if is_own_depot else None)
         proxy = self._getenv("STEAD_PROXY")
