@@ -45,6 +45,7 @@ PROGRAMS: Final = {
     "component-search": Program("Search for a component", "benchmarks/large/component_search.py"),
     "compose": Program("A plan from Compose files", "benchmarks/compose_plan.py"),
     "redis": Program("Durable Redis", "benchmarks/redis_durability.py"),
+    "idle-deployment": Program("A change to an idle service", "benchmarks/idle_deployment.py"),
     "change": Program("Time from a code change to the new response", "benchmarks/change.py"),
     "workspace": Program("Parallel workspace builds", "benchmarks/workspace.py --plans 40"),
     "template": Program("Templates", "benchmarks/template.py"),

@@ -142,7 +142,7 @@ class Fleet:
         }
 
 
-def build_packages(directory: Path, pythons: Installations, version: str) -> list[str]:
+def build_packages(directory: Path, pythons: Installations, version: str, text: str) -> list[str]:
     """Build the fleet's packages with one version of Stead, and return their paths."""
     with ExitStack() as stack:
         builder = Machine(directory / "root", pythons, stack)
@@ -150,16 +150,18 @@ def build_packages(directory: Path, pythons: Installations, version: str) -> lis
     for name in ("db", "web"):
         plan = directory / name
         plan.mkdir()
-        (plan / "plan.toml").write_text(PLAN.replace("NAME", name))
+        (plan / "plan.toml").write_text(text.replace("NAME", name))
         (plan / "default.toml").write_text(DEFAULTS)
         builder.run("pkg", "build", str(plan), f"--results={directory}", version=version)
     return [str(path) for path in builder.root.artifacts.glob("*.hart")]
 
 
 @contextmanager
-def run_fleet(directory: Path, pythons: Installations, version: str) -> Iterator[Fleet]:
+def run_fleet(
+    directory: Path, pythons: Installations, version: str, plan: str = PLAN
+) -> Iterator[Fleet]:
     """Start the fleet with one version of Stead, and yield it once it has rejected the change."""
-    packages = build_packages(directory / "build", pythons, version)
+    packages = build_packages(directory / "build", pythons, version, plan)
     with ExitStack() as stack:
         machines: dict[str, Machine] = {}
         for name in SERVICES:
