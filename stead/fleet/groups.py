@@ -66,12 +66,14 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
         requests: What the request to publish says about each group.
         new_configs: The configurations that the ring does not have, by group.
         findings: The differences in the ring that the steps leave as they are.
+        inherited_removals: What the changes that this one takes over have yet to remove.
     """
 
     steps: list[Step]
     requests: dict[str, GroupRequest]
     new_configs: dict[str, str]
     findings: list[Finding]
+    inherited_removals: frozenset[str]
     notes: list[str]
 
 
@@ -112,6 +114,12 @@ def plan_groups(
             name: text for name, text in configs.items() if text != state.get_group(name).config
         },
         findings=_list_remaining_findings(state, edits, selection),
+        inherited_removals=frozenset(
+            name
+            for change in state.fleet.open_changes
+            if change.id in selection.taken_over
+            for name in change.removals
+        ),
         notes=notes,
     )
 

@@ -15,6 +15,7 @@ them itself with `--role` or an EC2 tag.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -45,6 +46,8 @@ from supervisor.features.fleet.core.declaration import (
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
 from supervisor.model.spec.spec import ServiceSpec
+
+STOP_REASON: Final = "it will be unloaded unless it was changed by hand; its data and logs are kept"
 
 
 class OwnStack(Struct, frozen=True, kw_only=True):
@@ -374,7 +377,7 @@ def plan_services(
         never_joined = old.hosts.keys() - state.members.keys()  # These are keys, not member IDs.
         leaving = before - after - never_joined
         if leaving or name not in new.services:
-            reason = "it will be unloaded unless it was changed by hand; its data and logs are kept"
+            reason = STOP_REASON
             successor = find_successor(name, old, new)
             if successor and new.data.get(successor, DeclaredData()).source != name:
                 reason += f", but are not copied to {successor}"
@@ -403,6 +406,20 @@ def plan_services(
             yield from plan_checks(name, old, new)
         elif not after:
             yield Step("add", name, "no host has one of its roles yet")
+
+
+def plan_inherited_stops(
+    new: Declaration, state: RingState, removals: Collection[str]
+) -> Iterator[Step]:
+    """Yield the steps that unload the services which an earlier change was to remove."""
+    old_hosts = place_services(state.fleet.declaration, state)
+    new_hosts = place_services(new, state)
+    for name in sorted(removals):
+        reporting = {
+            member_id for member_id, host in state.members.items() if name in host.services
+        }
+        if leaving := reporting - old_hosts.get(name, set()) - new_hosts.get(name, set()):
+            yield Step("stop", name, STOP_REASON, state.name_members(leaving), is_removal=True)
 
 
 def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[Step]:

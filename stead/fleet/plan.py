@@ -112,6 +112,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *(item.step for item in restorations),
         *groups.steps,
         *electors.steps,
+        *placement.plan_inherited_stops(new, state, groups.inherited_removals),
         *placement.plan_services(new, state, successors),
         *plan_data(fleet, new, state),
         *plan_upgrades(fleet, new, state),

@@ -268,7 +268,7 @@ class ChangeDriver(HostPart):
         """Record that a group has started, or that it has kept failing to."""
         step, is_successor = progress.step, change.adds_successor(progress)
         verdict = judge_start(view.list_start_statuses(step.group), needs_all=is_successor)
-        patience_s = 0.0 if is_successor else PATIENCE_S  # The former service is down meanwhile.
+        patience_s = 0.0 if is_successor else PATIENCE_S  # It does the former service's work.
         if verdict.start is Start.SUCCEEDED:
             await rollouts.record(StepState.DONE)
             return

@@ -194,10 +194,11 @@ class FleetView:
         return self._steps_by_group.get(group)
 
     def _read_change(self, change: Change) -> ChangeProgress:
-        progress = ChangeProgress(change, tuple(map(self._read_state, change.steps)))
+        steps = tuple(map(self._read_state, change.steps))
+        progress = ChangeProgress(change, steps, change.list_renames(self.declaration))
         if progress.is_done:  # The rest costs a pass over the hosts, and no longer matters.
             return progress
-        return ChangeProgress(change, tuple(map(self._add_group_facts, progress.steps)))
+        return replace(progress, steps=tuple(map(self._add_group_facts, steps)))
 
     def _read_state(self, step: GroupStep) -> StepProgress:
         """Read a step's state from its group's mark. Without its mark, a step has not begun."""
@@ -256,10 +257,7 @@ class FleetView:
     @cached_property
     def replacements(self) -> list[Replacement]:
         """The retained services whose places others take. replacements.py has the rules."""
-        retained = (
-            item for change in self.content.changes for item in change.retained_services.values()
-        )
-        if not any(service.successors for service in retained):
+        if not any(change.retained_services for change in self.content.changes):
             return []  # This spares each start of a service the states of all steps.
         return [item for progress in self.changes for item in progress.list_replacements()]
 

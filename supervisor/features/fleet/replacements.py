@@ -11,6 +11,10 @@ run side by side, so the former one cannot simply be retained until the change h
 
 A host on which the outgoing service does not serve has nothing to lose, and takes no turn. Nor do
 the hosts of a group with a leader, whose members cannot start without each other.
+
+A new service that only has the package or a domain of a removed one is a successor too, but the two
+run *side by side*. Neither gives way, and the hosts take no turns. After a failure it is withdrawn
+as well, once its clients have returned, because its workers would keep taking the former one's work.
 """
 
 from __future__ import annotations
@@ -25,7 +29,6 @@ from supervisor.features.fleet.core.change import Replacement
 from supervisor.features.fleet.core.declaration import (
     Declaration,
     DeclaredService,
-    is_same_package,
     parse_spec,
 )
 from supervisor.features.fleet.core.document import NO_DOCUMENT, Document, read_document
@@ -33,7 +36,7 @@ from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.model.groups.replacements import Rename, Replacements
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Topology
+from supervisor.model.spec.spec import ServiceSpec, Topology
 
 
 def list_outgoing(view: FleetView, name: str, assigned: Collection[str]) -> list[str]:
@@ -43,6 +46,7 @@ def list_outgoing(view: FleetView, name: str, assigned: Collection[str]) -> list
         item.outgoing
         for item in view.replacements
         if item.incoming == name
+        and not item.is_side_by_side
         and item.outgoing in view.host.services
         and (item.outgoing in withdrawn or item.outgoing not in assigned)
     ]
@@ -59,11 +63,12 @@ def is_still_needed(view: FleetView, name: str, assigned: Collection[str]) -> bo
     service = view.host.services.get(name)
     if service is None or not service.serving:
         return False
-    return any(
-        item.former in assigned or not _list_serving_hosts(view, item.former)
-        for item in view.replacements
-        if item.outgoing == name
-    )
+    for item in view.replacements:
+        if item.outgoing == name:
+            has_clients = item.is_returning if item.is_side_by_side else item.former in assigned
+            if has_clients or not _list_serving_hosts(view, item.former):
+                return True
+    return False
 
 
 def find_host_ahead(view: FleetView, spec: ServiceSpec, assigned: Collection[str]) -> str:
@@ -136,16 +141,13 @@ def _restore(declaration: Declaration, item: Replacement) -> Declaration:
 
 
 def _iter_renames(document: Document) -> Iterator[Rename]:
-    """Yield each removed service with the new ones that succeed it or have its package."""
     declaration = document.content.declaration
     for change in document.content.changes:
-        added = [ServiceGroup.parse(step.group) for step in change.steps if step.is_addition]
-        for name, retained in change.retained_services.items():
-            for group in added if name not in declaration.services else ():
-                new = declaration.services.get(group.service)
-                has_its_package = new is not None and is_same_package(retained.spec, new.spec)
-                if has_its_package or group.service in retained.successors:
-                    yield Rename(parse_spec(retained.spec).service_group, group)
+        for former, name in change.list_renames(declaration):
+            former_spec = parse_spec(change.retained_services[former].spec)
+            yield Rename(
+                former_spec.service_group, declaration.services[name].parse().service_group
+            )
 
 
 class DeclaredReplacements(Replacements):

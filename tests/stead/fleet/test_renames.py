@@ -6,7 +6,7 @@ from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.template_rendering.rendering import get_proxy_routes
 from supervisor.service.jobs.job import read_history
 from tests.support.sim.fleet.data_worker import get_data_dir, list_data
-from tests.support.sim.fleet.fleet_files import apply
+from tests.support.sim.fleet.fleet_files import apply, plan
 from tests.support.sim.fleet.service import PACKAGE
 from tests.support.sim.fleet.sites import serving_sites
 from tests.support.sim.fleet.tiers import build_file, declare, fleet, serves
@@ -19,6 +19,10 @@ MIGRATES = {"hooks/release": "#!/bin/sh\nsleep 25\n"}
 JOB = {
     "service.toml": f"{PACKAGE['service.toml']}[process.digest]\ncron = '* * * * *'\n",
     "hooks/process-digest": "#!/bin/sh\nsleep 20\n",
+}
+WORKER = {
+    "service.toml": f"{PACKAGE['service.toml']}[process.worker]\n",
+    "hooks/process-worker": "#!/bin/sh\nsleep 100000\n",
 }
 
 
@@ -55,6 +59,24 @@ def watch_outages(fleet):
 
 def list_loaded(fleet):
     return {name for host in fleet.hosts for name in host.internals.services}
+
+
+def render_site(name, config=None, *others, ident="t/web"):
+    site = declare(name, config, ident=ident, settings='domains = ["shop.example.org"]')
+    return '[fleet]\ncertificates = "none"\n' + build_file(site, *others)
+
+
+def list_running(fleet):
+    return {name for host in fleet.hosts for name in host.holder.running()} - {"web-server"}
+
+
+def watch_domain(fleet):
+    def has_server(host):
+        internals = host.internals
+        (route,) = get_proxy_routes(internals, internals.census)
+        return bool(internals.census.serving_members(route.group))
+
+    return watch(fleet, lambda: all(map(has_server, fleet.hosts)))
 
 
 def crash_on(fleet, host, name):
@@ -126,19 +148,11 @@ def test_a_rename_is_undone_if_its_client_fails_and_no_old_migration_runs_again(
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["app", "zone"])
 def test_requests_go_to_whichever_name_serves(fleet, name):
-    def has_server(host):
-        internals = host.internals
-        (route,) = get_proxy_routes(internals, internals.census)
-        return bool(internals.census.serving_members(route.group))
-
-    def render(name, ident):
-        site = declare(name, ident=ident, settings='domains = ["shop.example.org"]')
-        return '[fleet]\ncertificates = "none"\n' + build_file(site)
-
     with serving_sites(fleet):
-        apply(fleet, render("web", "t/web"), "--yes")
-        outages = watch(fleet, lambda: all(map(has_server, fleet.hosts)))
-        apply(fleet, render(name, fleet.publish("t/web/2", MIGRATES, channel="unstable")), "--yes")
+        apply(fleet, render_site("web"), "--yes")
+        outages = watch_domain(fleet)
+        release = fleet.publish("t/web/2", MIGRATES, channel="unstable")
+        apply(fleet, render_site(name, ident=release), "--yes")
     assert outages == []
 
 
@@ -181,3 +195,57 @@ def test_the_data_returns_with_the_former_name_and_an_unchanged_release_migrates
     apply(fleet, render("site", takes_data), "--yes")
     assert (host.serves("site"), list_data(host, "site")) == (True, {"1", "2"})
     assert (len(host.start_times("web", "release")), host.start_times("site", "release")) == (1, [])
+
+
+@pytest.mark.parametrize("package", ["web", pytest.param("store", marks=pytest.mark.long)])
+def test_only_the_former_workers_run_after_a_failed_rename_on_another_port(fleet, package):
+    for name in {"web", package}:
+        fleet.publish(f"t/{name}/2", WORKER)
+    with serving_sites(fleet):
+        apply(fleet, render_site("web"), "--yes")
+        outages = watch_domain(fleet)
+        broken = render_site("site", "crash = true", ident=f"t/{package}")
+        apply(fleet, broken, "--yes", code=11)
+        assert list_running(fleet) == {"web", "web.worker"}
+        assert [len(host.start_times("web")) for host in fleet.hosts] == [1, 1]
+        corrected = render_site("site", ident=f"t/{package}")
+        assert plan(fleet, corrected)["stop web"]["hosts"] == ["h1", "h2"]
+        apply(fleet, corrected, "--yes")
+        fleet.wait(5)
+    assert (outages, list_running(fleet)) == ([], {"site", "site.worker"})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["app", "zone"])
+def test_a_rename_on_another_port_is_undone_if_one_host_fails(fleet, name):
+    with serving_sites(fleet):
+        apply(fleet, render_site("web"), "--yes")
+        outages = watch_domain(fleet)
+        crash_on(fleet, fleet.hosts[1], name)
+        apply(fleet, render_site(name), "--yes", code=11)
+    assert (outages, serves(fleet, "web"), list_running(fleet)) == ([], True, {"web"})
+
+
+@pytest.mark.long
+def test_the_new_name_on_another_port_serves_until_its_clients_have_returned(fleet):
+    def render(name, port, cache_config=None):
+        client = declare("db", settings=f'binds = ["db:{name}.default"]')
+        last = declare("cache", cache_config, settings='binds = ["db:db.default"]')
+        return rename(name, f"port = {port}", client, last)
+
+    def has_server(host):
+        binds = host.internals.services["db"].spec.binds
+        return host.serves(binds[0].group.partition(".")[0])
+
+    apply(fleet, render("web", 8080))
+    outages = watch(fleet, lambda: all(map(has_server, fleet.hosts)))
+    apply(fleet, render("site", 8081, "crash = true"), "--yes", code=11)
+    assert (outages, list_running(fleet)) == ([], {"web", "db", "cache"})
+
+
+def test_the_plan_stops_what_a_failed_change_has_kept_unless_the_file_has_it_again(fleet):
+    apply(fleet, rename("web"))
+    apply(fleet, rename(config="crash = true"), "--yes", code=11)
+    assert "stop web" in plan(fleet, rename())
+    assert "stop web" not in plan(fleet, rename("web"))
+    assert "stop web" not in plan(fleet, rename("site", "crash = true", declare("db")))

@@ -29,6 +29,7 @@ from enum import Enum, auto
 from msgspec import Struct
 
 from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite, is_same_package
 from supervisor.model.groups.config import ConfigId
 from supervisor.ring.lock.core.proofs import Approval
 
@@ -64,6 +65,10 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     newest_version: int = 0
     approval: Approval | None = None
 
+    @property
+    def service(self) -> str:
+        return self.group.partition(".")[0]
+
 
 class RetainedService(Struct, frozen=True, omit_defaults=True):
     """A service that some hosts lose, with the spec and the roles that it had."""
@@ -72,6 +77,18 @@ class RetainedService(Struct, frozen=True, omit_defaults=True):
     roles: tuple[str, ...]
     successors: tuple[str, ...] = ()  # The services that need its ports or its data.
     hosts: tuple[str, ...] = ()  # If it has successors, the IDs of the listed hosts that had it.
+    domains: tuple[str, ...] = ()
+
+    def is_renamed_to(self, name: str, declaration: Declaration) -> bool:
+        """Return whether a new service has this one's ports, data, package or one of its domains."""
+        if name not in declaration.services:
+            return False
+        domains = declaration.sites.get(name, DeclaredSite()).domains
+        return (
+            name in self.successors
+            or is_same_package(self.spec, declaration.services[name].spec)
+            or not set(domains).isdisjoint(self.domains)
+        )
 
 
 class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -85,11 +102,18 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the names under which the retained services and keys are reported."""
         return [*self.retained_services, *(["origin_keys"] if self.retained_keys else [])]
 
-    def adds_successor(self, name: str) -> bool:
-        """Return whether the change starts a new service in the place of a retained one."""
-        is_successor = any(name in item.successors for item in self.retained_services.values())
-        return is_successor and any(
-            step.is_addition and step.group.partition(".")[0] == name for step in self.steps
+    def list_additions(self) -> list[str]:
+        """Return the names of the services that the change starts."""
+        return [step.service for step in self.steps if step.is_addition]
+
+    def list_renames(self, declaration: Declaration) -> tuple[tuple[str, str], ...]:
+        """Return the former and the new name of each service that the change renames."""
+        return tuple(
+            (former, name)
+            for former, retained in self.retained_services.items()
+            if former not in declaration.services
+            for name in self.list_additions()
+            if retained.is_renamed_to(name, declaration)
         )
 
 
@@ -100,7 +124,13 @@ class Replacement(Struct, frozen=True, kw_only=True):
     retained: RetainedService
     successor: str
     has_failed: bool
+    is_returning: bool  # Whether the change has failed, and a group has yet to return to its base.
     is_withdrawn: bool  # Whether the successor is new, and is therefore unloaded again.
+
+    @property
+    def is_side_by_side(self) -> bool:
+        """Whether the two can run on one host, so that neither has to give way."""
+        return self.successor not in self.retained.successors
 
     @property
     def incoming(self) -> str:
@@ -168,6 +198,7 @@ class StepProgress(Struct, frozen=True, kw_only=True):
 class ChangeProgress(Struct, frozen=True):
     change: Change
     steps: tuple[StepProgress, ...]
+    renames: tuple[tuple[str, str], ...] = ()  # The result of `Change.list_renames`.
 
     @property
     def has_failed(self) -> bool:
@@ -188,22 +219,32 @@ class ChangeProgress(Struct, frozen=True):
         return self.has_failed and any(progress.is_unsettled for progress in self.steps)
 
     def adds_successor(self, progress: StepProgress) -> bool:
-        return self.change.adds_successor(progress.step.group.partition(".")[0])
+        """Return whether a step starts a new service in the place of a retained one."""
+        name = progress.step.service
+        is_successor = any(name == successor for _, successor in self._list_successions())
+        return is_successor and progress.step.is_addition
+
+    def _list_successions(self) -> list[tuple[str, str]]:
+        """Return the name of each retained service with that of each of its successors."""
+        retained = self.change.retained_services
+        pairs = [(name, other) for name, item in retained.items() for other in item.successors]
+        return list(dict.fromkeys([*pairs, *self.renames]))
 
     def is_withdrawn(self, progress: StepProgress) -> bool:
         return self.has_failed and self.adds_successor(progress)
 
     def list_replacements(self) -> list[Replacement]:
+        added = self.change.list_additions()
         return [
             Replacement(
                 former=name,
-                retained=retained,
+                retained=self.change.retained_services[name],
                 successor=successor,
                 has_failed=self.has_failed,
-                is_withdrawn=self.has_failed and self.change.adds_successor(successor),
+                is_returning=self.is_returning,
+                is_withdrawn=self.has_failed and successor in added,
             )
-            for name, retained in self.change.retained_services.items()
-            for successor in retained.successors
+            for name, successor in self._list_successions()
         ]
 
     def describe_failure(self) -> str:

@@ -22,7 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from supervisor.features.fleet.core.change import Change, GroupStep, RetainedService
-from supervisor.features.fleet.core.declaration import Declaration, parse_spec
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite, parse_spec
 from supervisor.features.fleet.core.ordering import Direction, arrange_stages
 
 
@@ -74,7 +74,8 @@ def _retain(old: Declaration, name: str, successors: Sequence[str]) -> RetainedS
     service = old.services[name]
     hosts = (host for host in old.hosts.values() if set(host.roles).intersection(service.roles))
     member_ids = tuple(sorted(host.member_id for host in hosts)) if successors else ()
-    return RetainedService(service.spec, service.roles, tuple(successors), member_ids)
+    domains = old.sites.get(name, DeclaredSite()).domains
+    return RetainedService(service.spec, service.roles, tuple(successors), member_ids, domains)
 
 
 def _follow_successors(
