@@ -55,6 +55,7 @@ class ErrorCode(StrEnum):
     NEEDS_APPROVALS = auto()
     NEEDS_APPROVALS_AND_TESTS = auto()
     NEEDS_TESTS = auto()
+    NO_FIREWALL = auto()
     NO_SANDBOX = auto()
     REJECTED_WITHOUT_REASON = auto()
     RELEASE_RUNNING = auto()

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec import Struct
+
 from stead.hosts.preflight import FIND_NFT_SCRIPT
 from stead.hosts.ssh import Ssh
-from steadlib.errors import SteadError
+from steadlib.errors import ConflictError, ErrorCode, SteadError
 
 # This fails if the kernel lacks nftables, or if root may not use it, as in some containers.
 TEST_SCRIPT: Final = 'PATH="$PATH:/usr/sbin:/sbin"; nft list tables'
@@ -35,7 +37,23 @@ else
 fi
 """
 INSTALL_STEP: Final = "install the package nftables, to close ports"
-INSTALL_ADVICE: Final = "install the package nftables on that host"
+
+
+class Fault(Struct, frozen=True):
+    """Why a host cannot close ports, and what helps."""
+
+    cause: str
+    advice: str
+
+    def build_refusal(self, subject: str, opt_out: str, **data: object) -> ConflictError:
+        """Return the error that keeps services from starting there. `opt_out` says what to set."""
+        return ConflictError(
+            subject,
+            f"would have open ports, because {self.cause}",
+            next=f"{self.advice}; or, to run without isolation and with open ports, set {opt_out}",
+            error_code=ErrorCode.NO_FIREWALL,
+            **data,
+        )
 
 
 def _try_script(ssh: Ssh, script: str) -> str:
@@ -49,10 +67,20 @@ def _try_script(ssh: Ssh, script: str) -> str:
     return ""
 
 
-def install(ssh: Ssh) -> str:
-    """Install the package, and return why that has failed, or ""."""
-    error = _try_script(ssh, INSTALL_SCRIPT)
-    return f"nftables cannot be installed on {ssh.login.label} ({error})" if error else ""
+def prepare(ssh: Ssh, *, is_missing: bool) -> Fault | None:
+    """Install the package if it is missing, and return why the host cannot close ports, if so."""
+    label = ssh.login.label
+    if is_missing and (error := _try_script(ssh, INSTALL_SCRIPT)):
+        return Fault(
+            f"nftables cannot be installed on {label} ({error})",
+            "install the package nftables on that host, and run the command again",
+        )
+    if error := find_fault(ssh):
+        return Fault(
+            f"nftables does not work on {label} ({error})",
+            "use a host whose kernel provides nf_tables",
+        )
+    return None
 
 
 def is_installed(ssh: Ssh) -> bool:

@@ -15,7 +15,7 @@ from stead.project.agent_protocol.operations import GetInventory
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError
 from steadlib.http.loopback import is_loopback
 from supervisor.model.spec.publication import PUBLIC_SOURCES
@@ -40,7 +40,7 @@ def plan_installs(unprepared: Sequence[Host]) -> list[str]:
 
 
 def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
-    """Install `nft`. Raise ConflictError if the site's access restriction would have no effect."""
+    """Install `nft`. Raise ConflictError if isolation or an access restriction cannot work."""
     project = hosts.project
     if PUBLIC_SOURCES.intersection(project.published_networks):
         advice = f"remove publish from {PROJECT_FILE}, or limit it to networks that you trust"
@@ -51,13 +51,13 @@ def prepare_hosts(hosts: Hosts, unprepared: Sequence[Host]) -> None:
         return
 
     def prepare(host: Host) -> None:
-        if host in unprepared and (cause := nftables.install(host.ssh)):
-            advice = nftables.INSTALL_ADVICE
-            _reject_restriction(project, cause, f"{advice}, and run the command again")
-            warn(f"{cause}, so its ports stay open; next: {advice}")
-        elif list_restrictions(project) and (error := nftables.find_fault(host.ssh)):
-            cause = f"nftables does not work on {host.label} ({error})"
-            _reject_restriction(project, cause, "use a host whose kernel provides nf_tables")
+        row = host.services.get(project.service)
+        has_closed_ports = row is not None and row.is_isolated and not row.isolation
+        if has_closed_ports and host not in unprepared and not list_restrictions(project):
+            return  # This spares an ordinary deployment a round trip.
+        if fault := nftables.prepare(host.ssh, is_missing=host in unprepared):
+            _reject_restriction(project, fault.cause, fault.advice)
+            raise fault.build_refusal(project.service, f"isolate = false in {PROJECT_FILE}")
 
     for host in unprepared:
         say(f"{host.label}: installing nftables")

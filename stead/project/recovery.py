@@ -58,7 +58,7 @@ from stead.project.up import (
     run_deployment,
 )
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, SteadError
+from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Record, Restore
@@ -240,13 +240,16 @@ def stage_intact_backup(
 def prepare_protection(
     context: RunContext, package: Package, options: restore.RestoreOptions
 ) -> None:
-    """Install `nft` and check the access restriction, which the user can waive to end an outage."""
+    """Check the firewall and the access restriction, which the user can waive to end an outage."""
     unprepared = protection.find_unprepared_hosts(context.hosts)
     confirm_plan([], yes=True, notes=protection.plan_installs(unprepared))
     try:
         protection.prepare_hosts(context.hosts, unprepared)
         check_listen_address(context, package)
-    except protection.UnenforceableError as error:
+    except ConflictError as error:
+        is_unenforceable = isinstance(error, protection.UnenforceableError)
+        if not is_unenforceable and error.error_code != ErrorCode.NO_FIREWALL:
+            raise
         if not context.request.force:
             error.next += f"; or, to accept that risk for now: {options.retry_command} --force"
             raise

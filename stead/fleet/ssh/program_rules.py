@@ -30,7 +30,11 @@ class ProgramGroup(Struct, frozen=True):
 
 class Needs(Struct, frozen=True, kw_only=True):
     groups: tuple[ProgramGroup, ...] = ()
-    firewall_hosts: frozenset[str] = frozenset()
+    isolating_tables: dict[str, list[str]] = {}  # By host, the tables that ask for a firewall.
+
+    @property
+    def firewall_hosts(self) -> set[str]:
+        return set(self.isolating_tables)
 
     @property
     def programs(self) -> list[str]:
@@ -46,16 +50,17 @@ def choose_needs(fleet: FleetFile, state: RingState | None, *, is_new_ring: bool
     else:
         protection = choose_protection(fleet, state)
     groups = []
-    firewall_hosts = set(fleet.ssh_hosts if protection.isolate else ())
-    for service in fleet.services.values():
+    tables = {host: [fleet.name_table("fleet")] for host in fleet.ssh_hosts if protection.isolate}
+    for name, service in fleet.services.items():
         hosts = tuple(host for host in fleet.list_hosts(service.roles) if host in fleet.ssh_hosts)
         if str(service.spec.ident) == PROXY_PACKAGE:
             groups.append(ProgramGroup(PROXY, str(service.spec.service_group), hosts))
         if service.spec.isolate:
-            firewall_hosts.update(hosts)
+            for host in hosts:
+                tables.setdefault(host, []).append(fleet.name_table(f"service.{name}"))
     if protection.private_network:
         groups.append(ProgramGroup(TUNNEL, NETWORK_GROUP, tuple(fleet.ssh_hosts)))
-    return Needs(groups=tuple(groups), firewall_hosts=frozenset(firewall_hosts))
+    return Needs(groups=tuple(groups), isolating_tables=tables)
 
 
 def are_needs_met(needs: Needs, state: RingState, member_ids: Mapping[str, str]) -> bool:

@@ -57,7 +57,7 @@ class HostPrograms:
         self._connections, self._surveys, self._sources = connections, surveys, sources
         self._state: RingState | None = None
         self._programs = Programs({}, sources, ())
-        self._firewall_attempts: set[str] = set()
+        self._firewall_faults: dict[str, nftables.Fault | None] = {}
 
     def choose(self, state: RingState | None, *, is_new_ring: bool = False) -> None:
         """Decide which programs the hosts need. `state` is None if the ring cannot be asked."""
@@ -93,7 +93,10 @@ class HostPrograms:
         return self._programs
 
     def install(self) -> bool:
-        """Install what the hosts lack, and return whether their surveys are now outdated."""
+        """Install what the hosts lack, and return whether their surveys are now outdated.
+
+        Raise ConflictError if a host cannot close the ports of its isolated services.
+        """
         connections = self._connections
         entries = {connections.log_in(entry): entry for entry in connections.usable}
 
@@ -101,7 +104,7 @@ class HostPrograms:
             usable = [entries[ssh] for ssh in sessions if ssh in entries]
             connections.try_each(lambda entry: work(connections.log_in(entry)), usable)
 
-        connections.try_each(self._install_firewall)
+        self._require_firewalls()
         return self._programs.install(self.needs.programs, run_each)
 
     def upgrade_services(self) -> None:
@@ -115,15 +118,24 @@ class HostPrograms:
             except SteadError as error:
                 warn(f"{TITLES[group.program]} is not upgraded: {with_next(error)}")
 
-    def _install_firewall(self, entry: str) -> None:
-        is_missing = entry in self.needs.firewall_hosts and not self._surveys[entry].has_nft
-        if not is_missing or entry in self._firewall_attempts:
+    def _require_firewalls(self) -> None:
+        """Stop the whole command, because a host that is left out still follows the revision."""
+        fleet = self._connections.fleet
+        self._connections.try_each(self._prepare_firewall)
+        for entry in fleet.ssh_hosts:
+            if fault := self._firewall_faults.get(entry):
+                tables = self.needs.isolating_tables[entry]
+                names = " and ".join(f"[{table}]" for table in tables)
+                opt_out = f"isolate = false in {names}"
+                raise fault.build_refusal(f"the fleet {fleet.name}", opt_out, tables=tables)
+
+    def _prepare_firewall(self, entry: str) -> None:
+        if entry not in self.needs.firewall_hosts or entry in self._firewall_faults:
             return
-        self._firewall_attempts.add(entry)
-        ssh = self._connections.log_in(entry)
-        say(f"{ssh.shown_name}: installing nftables")
-        if cause := nftables.install(ssh):
-            warn(f"{cause}, so its ports stay open; next: {nftables.INSTALL_ADVICE}")
+        ssh, is_missing = self._connections.log_in(entry), not self._surveys[entry].has_nft
+        if is_missing:
+            say(f"{ssh.shown_name}: installing nftables")
+        self._firewall_faults[entry] = nftables.prepare(ssh, is_missing=is_missing)
 
     def _list_outdated(self, group: ProgramGroup, release: str) -> list[str]:
         """Return the hosts of a group, unless all of them run this release or a newer one."""

@@ -14,7 +14,7 @@ the hosts of a group with a leader, whose members cannot start without each othe
 
 A new service that only has the package or a domain of a removed one is a successor too, but the two
 run *side by side*. Neither gives way, and the hosts take no turns. After a failure it is withdrawn
-as well, once its clients have returned, because its workers would keep taking the former one's work.
+as well, once its clients have returned, so that its workers take no more of the queued tasks.
 """
 
 from __future__ import annotations

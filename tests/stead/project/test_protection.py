@@ -13,7 +13,18 @@ from stead.hosts import nftables
 from stead.hosts.login import Login
 from stead.project import protection
 from stead.project.configuration.project_file import Project
-from steadlib.errors import ConflictError, SteadError
+from steadlib.errors import ConflictError, ErrorCode, SteadError
+from supervisor.model.messages.service_status import IsolationNotice, ServiceRow
+from tests.support.errors import raises_error
+
+
+def build_host(failing_script):
+    def run(script):
+        if failing_script and getattr(nftables, failing_script) in script:
+            raise SteadError("web1", "failed", exit_code=1)
+
+    ssh = SimpleNamespace(run=run, login=Login.parse("web1"))
+    return SimpleNamespace(label="web1", ssh=ssh, services={})
 
 
 @pytest.mark.parametrize(
@@ -31,19 +42,28 @@ from steadlib.errors import ConflictError, SteadError
         ("TEST_SCRIPT", True, (), False),
     ],
 )
-def test_only_an_unenforceable_restriction_is_refused(
+def test_only_a_missing_firewall_or_an_unenforceable_restriction_is_refused(
     restriction, failing_script, is_isolated, published, is_enforced
 ):
-    def run(script):
-        if failing_script and getattr(nftables, failing_script) in script:
-            raise SteadError("web1", "failed", exit_code=1)
-
-    host = SimpleNamespace(label="web1", ssh=SimpleNamespace(run=run, login=Login.parse("web1")))
+    host = build_host(failing_script)
     logins = (Login.parse("web1"), Login.parse("web2"))
     project = Project(name="shop", hosts=logins, published_networks=published, **restriction)
     hosts = SimpleNamespace(project=project, configured=[host], is_isolated=is_isolated)
-    with pytest.raises(ConflictError) if restriction and not is_enforced else nullcontext():
+    is_refused = failing_script or (restriction and not is_enforced)
+    with pytest.raises(ConflictError) if is_refused else nullcontext():
         protection.prepare_hosts(hosts, [host])
+
+
+@pytest.mark.parametrize("notices", [None, [IsolationNotice("no nftables", "open ports", "")]])
+def test_an_isolated_project_is_refused_on_a_host_whose_nft_does_not_work(notices):
+    host = build_host("TEST_SCRIPT")
+    if notices:
+        host.services["shop"] = ServiceRow(service="shop", state="ready", isolation=notices)
+    hosts = SimpleNamespace(project=Project(name="shop"), configured=[host], is_isolated=True)
+    with raises_error(ErrorCode.NO_FIREWALL):
+        protection.prepare_hosts(hosts, [])
+    hosts.is_isolated = False
+    protection.prepare_hosts(hosts, [])
 
 
 def test_without_isolation_only_loopback_is_accepted():

@@ -92,15 +92,18 @@ class FakeAgent:
     def find_direct_address(self):
         return ""
 
+    def run(self, _script):
+        """Let every shell script succeed."""
+
     def respond(self, call):
         operation, chunks = decode(Operation, call.operation, call.fields), []
         try:
-            result = self.run(operation, chunks.append)
+            result = self.perform(operation, chunks.append)
         except NotImplementedError:
             result = build_default(operation.reply_type())
         return Response(result=result, chunk=b"".join(chunks) or None)
 
-    def run(self, operation, sink):  # noqa: C901
+    def perform(self, operation, sink):  # noqa: C901
         match operation:
             case ReadSnapshot():
                 return list(map(self.respond, operation.queries))

@@ -80,7 +80,7 @@ class RetainedService(Struct, frozen=True, omit_defaults=True):
     domains: tuple[str, ...] = ()
 
     def is_renamed_to(self, name: str, declaration: Declaration) -> bool:
-        """Return whether a new service has this one's ports, data, package or one of its domains."""
+        """Return whether a new service takes this one's ports, data, package or domains."""
         if name not in declaration.services:
             return False
         domains = declaration.sites.get(name, DeclaredSite()).domains
