@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.toml import dumps, loads
-from steadlib.errors import FormatError
+from steadlib.errors import ConfigError, FormatError
 from steadlib.fields import Fields
 
 if TYPE_CHECKING:
@@ -47,6 +47,22 @@ def read_declared_login(kind: str, defaults: Mapping[str, object]) -> ServerLogi
             cause = f"account and database in [{kind}] may contain only letters, digits and _ . -"
             raise FormatError("default.toml", cause)
     return ServerLogin(user=user, database=database, literal=table.text("literal_password", None))
+
+
+def ignores_password(kind: str, plan_text: str) -> bool:
+    """Return whether a plan refers to a server's address, but nowhere to its password."""
+    used = set(re.findall(rf"""[{{"'.]{kind}\.(\w+)[}}"' ]""", plan_text))
+    return "host" in used and used.isdisjoint({"url", "password"})
+
+
+def build_ignored_password_error(subject: str, kind: str, server: str) -> ConfigError:
+    return ConfigError(
+        subject,
+        f"gets the address of {server} but not its password, so the server would refuse it",
+        next=f'add the variable that it reads, such as PASSWORD = "{kind}.password", to '
+        f'[connections] in its plan; if it can use none, add literal_password = "" to [{kind}] '
+        "in the plan's default.toml",
+    )
 
 
 def read_server_login(kind: str, config: Mapping[str, object]) -> ServerLogin:

@@ -25,7 +25,13 @@ FORWARDED: Final = (
     "why",
 )
 # These could be meant for this machine, so they are forwarded only to a host that `--on` names.
-FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc run-once", "svc status")
+FORWARDED_TO_NAMED_HOST: Final = (
+    "svc accept-data",
+    "svc logs",
+    "svc restart",
+    "svc run-once",
+    "svc status",
+)
 
 
 class ProjectCommand(NamedTuple):

@@ -82,6 +82,7 @@ def _adapt_application(document: Document, project: Project) -> None:
         "canonical-domain": project.canonical_domain,
         "allow-from": list(project.allowed_networks),
         "separate-data": project.allows_separate_data,
+        "disposable-data": project.has_disposable_data,
     }
     first_keys = {"plan": ".", "roles": table.pop("roles")}
     first_keys |= {key: value for key, value in site.items() if value}

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from hart.config.layers import dotted
-from stead.fleet.missing_lines import MissingLine
+from stead.missing_lines import MissingLine
 from supervisor.model.groups.config_form import flatten_leaves
 
 KeyPath = tuple[str, ...]  # It begins with the group.

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.missing_lines import MissingLine
 from stead.fleet.ring import RingState
+from stead.missing_lines import MissingLine
 from steadlib.errors import FormatError
 from supervisor.features.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP

@@ -120,12 +120,18 @@ class _PlanOutline(msgspec.Struct):
     connections: dict[str, str] | None = None
 
 
-def read_plan_outline(directory: Path) -> _PlanOutline:
+def read_plan_text(directory: Path) -> str:
+    """Return the text of plan.toml, or "" if the directory has no readable one."""
     plan = next(filter(Path.exists, (directory / name for name in PLAN_PATHS)), None)
     if plan and plan.suffix == ".toml":
-        with suppress(FormatError, msgspec.ValidationError):  # The build reports an invalid plan.
-            table = loads(read_text(plan, limit=PLAN_MAX), thing=str(plan))
-            return msgspec.convert(table, _PlanOutline)
+        with suppress(FormatError):  # The build reports an invalid plan.
+            return read_text(plan, limit=PLAN_MAX)
+    return ""
+
+
+def read_plan_outline(directory: Path) -> _PlanOutline:
+    with suppress(FormatError, msgspec.ValidationError):  # The build reports an invalid plan.
+        return msgspec.convert(loads(read_plan_text(directory), thing="plan.toml"), _PlanOutline)
     return _PlanOutline()
 
 

@@ -8,6 +8,7 @@ program a path in that directory.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from hart.runtime.local_files import SQLITE_FILE, describe_split, select_used_paths
 from stead.project import desired_state
@@ -16,6 +17,8 @@ from stead.project.configuration.project_file import Project
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
+
+DISPOSABLE_LINE: Final = "disposable-data = true"
 
 
 def select_single_host_paths(
@@ -41,18 +44,20 @@ def reject_split_data(project: Project, package: Package, files: Iterable[str] =
     paths = select_single_host_paths(project, package, files)
     if not paths:
         return
-    if all(map(SQLITE_FILE.search, paths)):
-        remedy = (
+    remedy = suggest_shared_store(project, paths)
+    if not all(map(SQLITE_FILE.search, paths)):
+        remedy += f"; or, if they are only a cache, set {DISPOSABLE_LINE} in {PROJECT_FILE}"
+    cause = describe_split(paths, len(project.hosts))
+    raise ConflictError(project.service, cause, next=f"use one host; or {remedy}")
+
+
+def suggest_shared_store(project: Project, paths: Sequence[str]) -> str:
+    if paths and all(map(SQLITE_FILE.search, paths)):
+        return (
             "make the application read DATABASE_URL and add PostgreSQL on "
             f"{project.hosts[0].label}: {project.format_command('up')} --database postgresql"
         )
-    else:
-        remedy = (
-            "store the files in an object store; or, if they are only a cache, set separate-data = "
-            f"true in {PROJECT_FILE}"
-        )
-    cause = describe_split(paths, len(project.hosts))
-    raise ConflictError(project.service, cause, next=f"use one host; or {remedy}")
+    return "store the files in an object store"
 
 
 def reject_data_loss(project: Project, host: str, files: Sequence[str]) -> None:

@@ -23,6 +23,7 @@ from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
 from stead.hosts.replies import PackageUpdate
+from stead.missing_lines import MissingLine
 from stead.project import (
     commit,
     data_rules,
@@ -49,6 +50,7 @@ from stead.project.steps import (
     connect,
     data,
     isolation,
+    missing_lines,
     operators,
     packages,
     private_network,
@@ -167,7 +169,6 @@ def deploy_once(
         states.record_state(hosts, request.command_name, working_tree)
         private_network.require_links(hosts)
         warn_about_unplaced_processes(hosts)
-        isolation.recommend(hosts)
         for warning in capabilities.list_host_warnings(hosts):
             warn(warning)
         web.await_domains(hosts)
@@ -217,7 +218,9 @@ def build_and_lock(
             # Two users built in the same second and got the same release number.
             release = builder.build_application(force=True)
         application.require_supported_settings(hosts)
-        application.require_job_mode(hosts)
+        missing_lines.refuse(hosts.project, find_missing_lines(hosts, request, updates))
+        if builder is not None and request.restore_options is None:
+            server_logins.require_passed_passwords(hosts)
         claims.reject_foreign_data(hosts)
         claims.reject_archiver_clash(hosts)
         if request.restore_options is None:  # A restore uses the key of its backup.
@@ -297,6 +300,30 @@ def has_been_deployed(record: Record) -> bool:
     return bool(record.options)  # The `svc load` options are recorded at the first deployment.
 
 
+def gets_new_hosts(hosts: Hosts) -> bool:
+    has_new_hosts = any(host.id not in hosts.project_record.hosts for host in hosts.configured)
+    return has_new_hosts or not has_been_deployed(hosts.project_record)
+
+
+def find_missing_lines(
+    hosts: Hosts, request: Request, updates: Sequence[PackageUpdate]
+) -> Iterator[MissingLine]:
+    """Yield what stead.toml lacks. A restore or a removal may be urgent, and needs only `jobs`."""
+    yield from application.find_job_lines(hosts)
+    if request.restore_options is not None or not request.checks_protection:
+        return
+    yield from isolation.find_isolation_lines(hosts)
+    package = Package()
+    if len(hosts.project.hosts) > 1:
+        package = data.read_running_package(hosts)
+    if request.should_build:
+        planned = preview_package(hosts.project_dir)
+        package = replace(planned, binds=[*planned.binds, *package.binds])
+        yield from refresh.find_durability_lines(hosts, updates)
+    yield from data.find_backup_lines(hosts, package, is_growing=gets_new_hosts(hosts))
+    yield from missing_lines.find_emptied_data(hosts)
+
+
 def check_can_add_hosts(hosts: Hosts, request: Request) -> None:
     """Refuse to add hosts if the application stores data in local files.
 
@@ -366,7 +393,9 @@ def join_ring(context: RunContext, working_tree: Deployment) -> None:
     recorded, former_ids = reverted_hosts.split_identities(hosts)
     if former_ids:  # The new identity has the same WireGuard key.
         private_network.disconnect(hosts, hosts.data_host, former_ids)
-    hosts.update_record(hosts={**recorded, **members})
+    hosts.update_record(
+        hosts={**recorded, **members}, has_disposable_data=hosts.project.has_disposable_data
+    )
 
 
 def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
@@ -374,16 +403,13 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
     hosts = context.hosts
     request = context.request
     project = hosts.project
-    has_new_hosts = any(host.id not in hosts.project_record.hosts for host in hosts.configured)
-    is_growing = has_new_hosts or not has_been_deployed(hosts.project_record)
+    is_growing = gets_new_hosts(hosts)
     if is_growing:
         check_can_add_hosts(hosts, request)
         if request.should_build and context.builder:  # The build may have generated the plan.
             reject_split_data(project, preview_package(hosts.project_dir))
     if not request.force:
         states.reject_outdated_settings(hosts, deployment, request.command_name)
-    if context.builder is not None and request.restore_options is None:
-        refresh.require_durable_redis(hosts, context.updates)
     start_generation_if_outdated(context)
     confirm_and_save_changes(context)
     abandoned_hosts.reset_listed(hosts)
@@ -406,7 +432,8 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
             check_listen_address(context, package)
         server_logins.check(hosts, package)
         server_logins.check_overridden_variables(hosts, package, force=request.force)
-        data.check_data_split(hosts, package, is_growing=is_growing)
+        if is_growing or request.checks_protection:
+            data.reject_unshared_data(hosts, package)  # Only the package has all of its templates.
         image_data.prepare_update(hosts, package)
         settings.share_secrets(hosts, project.group)
         # Keep tracking the data host even if this release has no data, because older data still

@@ -45,9 +45,9 @@ from stead.fleet.implied.standbys import (
     refuse_missing_standbys,
 )
 from stead.fleet.inherited_addresses import describe_address
-from stead.fleet.missing_lines import MissingLine, refuse_missing_lines
 from stead.fleet.protection import find_isolation_lines
 from stead.fleet.ring import RingState
+from stead.missing_lines import MissingLine, refuse_missing_lines
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.model.reverse_proxy import WEB_SERVER

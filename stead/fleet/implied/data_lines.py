@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from hart.runtime.local_files import describe_split
 from stead.fleet.backups.plan import list_services_with_data, name_package
 from stead.fleet.implied.settings import Inputs
-from stead.fleet.missing_lines import MissingLine
 from stead.fleet.placement import place_services
+from stead.missing_lines import MissingLine
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology

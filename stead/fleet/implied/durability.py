@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from hart.runtime.redis_durability import DURABLE_KEY, REDIS, accepts_lost_writes
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.settings import Implied, Inputs
-from stead.fleet.missing_lines import MissingLine
 from stead.fleet.ring import RingState
+from stead.missing_lines import MissingLine
 
 
 def imply_durability(inputs: Inputs) -> Iterator[Implied]:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from stead.fleet.implied.settings import Implied, Inputs
-from stead.fleet.missing_lines import MissingLine
+from stead.missing_lines import MissingLine
 
 ETCD: Final = "etcd"
 ROOT_KEY: Final = "root_password"

@@ -28,7 +28,7 @@ from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version
 from hart.runtime.postgresql_variant import POSTGRESQL
-from hart.runtime.server_login import NAME, TABLE, ServerLogin
+from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_password_error
 from stead.fleet.implied.settings import Inputs
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.features.fleet.core.needs import NeededLogin
@@ -116,13 +116,7 @@ def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
             next="move the key to the plan's default.toml",
         )
     if is_implied and declared.ignores_password and not inputs.is_serving(name):
-        raise ConfigError(
-            inputs.locate(name),
-            f"gets the address of {server} but not its password, so the server would refuse it",
-            next=f'add the variable that it reads, such as PASSWORD = "{kind}.password", to '
-            f'[connections] in its plan; if it can use none, add literal_password = "" to [{kind}] '
-            "in the plan's default.toml",
-        )
+        raise build_ignored_password_error(inputs.locate(name), kind, server)
     default_names = declared.user, declared.database
     if is_implied:
         default_names = _choose_default_names(inputs, name, kind)

@@ -18,10 +18,10 @@ from hart.toml import loads
 from stead import clones
 from stead.fleet.environments import select_environment
 from stead.fleet.fleet_file import HOST, FleetFile
-from stead.fleet.missing_lines import MissingLine, refuse_missing_lines
 from stead.fleet.ssh.rules import HostSurvey
 from stead.fleet.steps import Step
 from stead.hosts.local_state import get_last_hosts_path
+from stead.missing_lines import MissingLine, refuse_missing_lines
 from steadlib.errors import SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic

@@ -31,6 +31,7 @@ from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
+from supervisor.features.projects.data_marks import iter_marks
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
@@ -97,7 +98,8 @@ def save_record(request: operations.SaveRecord) -> None:
 def write_record(service: str, value: Mapping[str, object]) -> None:
     """Write a record. Older clients drop the fields that they do not know, so keep those."""
     stored = read_raw_record(operations.ReadRecord(service))
-    kept = {key: stored[key] for key in (*NEWER_FIELDS, *ARCHIVE_FIELDS) if key in stored}
+    newer_keys = (*NEWER_FIELDS, *ARCHIVE_FIELDS, "has_disposable_data")
+    kept = {key: stored[key] for key in newer_keys if key in stored}
     write_atomic(
         ensure_project_dir(service) / "record.json",
         json.dumps({**kept, **value}, indent=2).encode(),
@@ -107,12 +109,15 @@ def write_record(service: str, value: Mapping[str, object]) -> None:
 
 def get_inventory(_: operations.GetInventory) -> Inventory:
     """List the host's installed releases, package archives, keys and projects."""
+    projects = [path.parent.name for path in Path(PROJECTS_DIR).glob("*/record.json")]
+    marks = (mark for project in projects for mark in iter_marks(ROOT.path, project))
     return Inventory(
         installed=[str(package.ident) for package in InstalledTree(ROOT).list()],
         packages=[path.name for path in Path(PACKAGES_DIR).glob("*.hart")],
         keys=sorted(path.name for path in ROOT.keys.glob("*")),
-        projects=[path.parent.name for path in Path(PROJECTS_DIR).glob("*/record.json")],
+        projects=projects,
         has_nft=shutil.which("nft") is not None,
+        emptied_services=[mark.service for mark in marks if mark.is_emptied],
     )
 
 

@@ -17,6 +17,7 @@ class Inventory(Struct, kw_only=True):
     keys: list[str]
     projects: list[str] = []
     has_nft: bool = False  # Older hosts do not report this.
+    emptied_services: list[str] = []  # The projects' services that have lost all of their files.
 
 
 class Package(Struct, kw_only=True):

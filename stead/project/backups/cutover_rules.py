@@ -79,6 +79,7 @@ class Journal(Struct, frozen=True, kw_only=True):
     lost_members: Sequence[str] = ()
     boot_id: str = ""
     exchanges: Sequence[Mapping[str, str]] = ()
+    emptied_services: Sequence[str] = ()  # After a rollback, these must still not start empty.
     is_exchanged: bool = False  # Whether the restored data has been swapped in.
     was_started: bool = False  # The application may have written to the restored data.
     outcome: str = ""  # The value of an Outcome, or "" until one has been decided.

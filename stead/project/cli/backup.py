@@ -184,7 +184,7 @@ def report_and_copy_backup(
     for note in state.notes:
         warn(note)
     if project.allows_separate_data and len(project.hosts) > 1:
-        say(f"with separate-data, only the files on {hosts.data_host.label} are backed up")
+        say(f"only the files on {hosts.data_host.label} are backed up")
     archivers.await_copy(hosts, state)
     text = f"saved to {location}"
     if tested_at != previous_state.tested and tested_at >= saved_at:

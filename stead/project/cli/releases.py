@@ -18,7 +18,7 @@ from stead.project.cli.options import env_option
 from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import application, claims, settings, states
+from stead.project.steps import application, claims, missing_lines, settings, states
 from stead.project.steps.rollout_progress import follow_rollout
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows, warn
@@ -157,6 +157,7 @@ def lock_and_choose_request(
         return build_rollout_rollback(hosts)
     hosts.lock("rollback")
     application.await_rollout(hosts)
+    missing_lines.require_data(hosts)
     latest = host.send(GetRollout(group=project.group))
     if latest.rollout_id != rollout.rollout_id and number is None:
         cause = f"was changed by {latest.by} in the meantime; nothing was rolled back"

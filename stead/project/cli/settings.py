@@ -24,7 +24,7 @@ from stead.project.cli.options import env_option
 from stead.project.configuration import project_directory, variables
 from stead.project.configuration.development_values import find_unfit
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import application, claims, settings, states
+from stead.project.steps import application, claims, missing_lines, settings, states
 from stead.project.steps.build import preview_package
 from stead.project.steps.data import read_running_package
 from stead.project.steps.rollout_progress import follow_rollout
@@ -135,6 +135,7 @@ def set_values(
         map_concurrently(hosts.configured, Host.refresh_ring_status)
         application.require_adopted_release(hosts)
         application.await_rollout(hosts)
+        missing_lines.require_data(hosts)
         require_existing_keys(hosts, unset)
         if (port := plain_values.get("port", "")).isdecimal():
             claims.reject_foreign_port(hosts, claims.read_claims(hosts), int(port))

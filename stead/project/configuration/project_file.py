@@ -76,6 +76,7 @@ ENVIRONMENT_KEYS: Final = (
     "postgresql-version",
     "postgresql-extensions",
     "separate-data",
+    "disposable-data",
     "private-network",
     "certificates",
     "certificates-trust",
@@ -122,6 +123,7 @@ class Project(Struct, frozen=True, kw_only=True):
     database: str = ""
     postgresql: Variant = field(default_factory=Variant)
     allows_separate_data: bool = False  # Whether each host may keep its own, different files.
+    has_disposable_data: bool = False  # Whether those files need no backup, and may be lost.
     private_network: bool | None = None  # None uses WireGuard if the project is isolated.
     certificate_authority: str = DEFAULT_AUTHORITY  # A name, or an ACME directory URL.
     trusted_ca_file: str = ""  # A file with CAs to trust when connecting to that URL.
@@ -258,6 +260,7 @@ def build_project(fields: Fields, environment: str) -> Project:
     for name, value in limits.items():
         parse_amount(name, value, subject=PROJECT_FILE)
     builder = fields.text("builder", "")
+    has_disposable_data = fields.flag("disposable-data", False)
     return Project(
         name=validate_name(fields.text("name"), f"{PROJECT_FILE}: name"),
         environment=environment,
@@ -282,7 +285,8 @@ def build_project(fields: Fields, environment: str) -> Project:
         trusted_proxies=parse_trusted_proxies(fields),
         database=fields.text("database", ""),
         postgresql=require_supported(read_variant(fields, "postgresql-"), PROJECT_FILE),
-        allows_separate_data=fields.flag("separate-data", False),
+        allows_separate_data=fields.flag("separate-data", False) or has_disposable_data,
+        has_disposable_data=has_disposable_data,
         private_network=fields.flag("private-network", None),
         certificate_authority=parse_authority(fields, DEFAULT_AUTHORITY),
         trusted_ca_file=fields.text("certificates-trust", ""),

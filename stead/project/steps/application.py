@@ -29,6 +29,7 @@ from stead.hosts import running_jobs
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadLogs
 from stead.hosts.ring import GOSSIP_TIMEOUT_S, encode_config, wait_for_replication
+from stead.missing_lines import MissingLine
 from stead.project import desired_state, job_scopes, queries
 from stead.project.agent_protocol.operations import DescribePackage, GetInventory, HideSecrets
 from stead.project.configuration.project_file import Project
@@ -36,7 +37,6 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
 from stead.project.stored_options import ISOLATE_OPTION, format_options, read_options
-from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
@@ -115,15 +115,14 @@ def require_supported_settings(hosts: Hosts) -> None:
             )
 
 
-def require_job_mode(hosts: Hosts) -> None:
-    """Raise ConflictError if the default would stop a job on some of the hosts that run it."""
+def find_job_lines(hosts: Hosts) -> Iterator[MissingLine]:
+    """Yield a line if the default would stop a job on some of the hosts that run it."""
     project, record = hosts.project, hosts.project_record
     if not project.jobs and desired_state.repeats_jobs(record, list_job_names(hosts)):
-        raise ConflictError(
-            PROJECT_FILE,
-            f"needs a decision: the scheduled jobs of {project.service} run on each of its hosts",
-            next=f'add jobs = "{JobMode.ONCE}" (or jobs = "{JobMode.EACH_HOST}" to keep that)',
-            error_code=ErrorCode.MISSING_LINES,
+        yield MissingLine(
+            line=f'jobs = "{JobMode.ONCE}"',
+            reason=f"the scheduled jobs of {project.service} run on each of its hosts",
+            alternative=f'jobs = "{JobMode.EACH_HOST}" to keep that',
         )
 
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 
+from hart.runtime.local_files import describe_split
+from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.host import map_concurrently
+from stead.missing_lines import MissingLine
 from stead.project import data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage, ListDataFiles
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
-from steadlib.cli.console import warn
-from steadlib.errors import ConflictError, ErrorCode, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError
 
 
 def list_files(hosts: Hosts, host: Host) -> list[str]:
@@ -35,28 +38,42 @@ def read_running_package(hosts: Hosts) -> Package:
     return Package()
 
 
-def reject_unshared_data(hosts: Hosts, package: Package) -> None:
-    """Raise ConflictError if the application has data that new hosts would not share."""
-    if len(hosts.project.hosts) == 1:
-        return
+def _list_all_files(hosts: Hosts) -> list[str]:
     files_per_host = map_concurrently(hosts.configured, lambda host: list_files(hosts, host))
-    files = [name for names in files_per_host for name in names]
-    data_rules.reject_split_data(hosts.project, package, files)
+    return [name for names in files_per_host for name in names]
 
 
-def check_data_split(hosts: Hosts, package: Package, *, is_growing: bool) -> None:
-    """Reject a deployment that would split the data, or warn if it is already split."""
-    if is_growing:
-        reject_unshared_data(hosts, package)
+def reject_unshared_data(hosts: Hosts, package: Package) -> None:
+    """Raise ConflictError if the application has data that its hosts would not share."""
+    if len(hosts.project.hosts) > 1:
+        data_rules.reject_split_data(hosts.project, package, _list_all_files(hosts))
+
+
+def find_backup_lines(hosts: Hosts, package: Package, *, is_growing: bool) -> Iterator[MissingLine]:
+    """Yield a line if several hosts keep their own files, of which backups have only one host's.
+
+    Data that has yet to be split, because the project `is_growing`, has its own refusal.
+    """
+    project, paths = hosts.project, []
+    if len(project.hosts) == 1 or project.has_disposable_data:
         return
-    try:
-        reject_unshared_data(hosts, package)
-    except ConflictError as error:
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # Older hosts cannot list their files.
-            warn(
-                f"{error}; only the files on {hosts.data_host.label} are backed up; next: "
-                f"{error.next}"
-            )
+    if project.allows_separate_data:
+        if project.backup_schedule == BACKUPS_DISABLED:
+            return
+        problem = "has separate data on each host"
+    elif is_growing:
+        return
+    elif paths := data_rules.select_single_host_paths(project, package, _list_all_files(hosts)):
+        problem = describe_split(paths, len(project.hosts))
+    else:
+        return
+    yield MissingLine(
+        line=data_rules.DISPOSABLE_LINE,
+        condition="the files need no backup",
+        reason=f"{project.service} {problem}, but only {hosts.data_host.label} is backed up",
+        alternative="use one host, or a fleet file, which backs up each host; or "
+        + data_rules.suggest_shared_store(project, paths),
+    )
 
 
 def has_data(hosts: Hosts, package: Package) -> bool:

@@ -5,16 +5,16 @@ The application is converted with its other load options, one host at a time.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
 from stead.hosts import running_jobs
 from stead.hosts.build import Builder
+from stead.missing_lines import MissingLine
 from stead.project import desired_state, job_scopes
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import refresh
-from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.model.messages.service import LoadOptions, LoadService
 from supervisor.model.spec.spec import ServiceSpec
@@ -33,13 +33,14 @@ def find_servers_to_convert(hosts: Hosts) -> list[ServiceSpec]:
     return [specs[name] for name in sorted(names) if specs[name].isolate != hosts.is_isolated]
 
 
-def recommend(hosts: Hosts) -> None:
-    """Recommend the conversion, unless the user has decided against it."""
+def find_isolation_lines(hosts: Hosts) -> Iterator[MissingLine]:
+    """Yield a line if a project runs without isolation, and the user has not decided on that."""
     if hosts.project.isolate is None and not hosts.is_isolated:
-        warn(
-            f"{hosts.project.service} is not isolated, so other services on its hosts can read its "
-            f"data and secrets; next: read docs/reference/isolation.md, then set isolate = true in "
-            f"{PROJECT_FILE}, or isolate = false to hide this warning"
+        yield MissingLine(
+            line="isolate = true",
+            reason=f"{hosts.project.service} is not isolated, so other services can read its data "
+            "and secrets, but isolation restarts its databases and hides its files in /tmp",
+            alternative="isolate = false to keep it as it is",
         )
 
 

@@ -7,7 +7,7 @@ programs and libraries, which the security updates of a host therefore do not re
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -21,6 +21,7 @@ from stead.hosts.build import Builder
 from stead.hosts.local_state import get_state_dir
 from stead.hosts.plan_files import find_conda_lock
 from stead.hosts.replies import IncludedPackage, PackageUpdate
+from stead.missing_lines import MissingLine
 from stead.project import job_scopes
 from stead.project.agent_protocol.operations import (
     DescribePackage,
@@ -32,7 +33,7 @@ from stead.project.steps import connect, packages, settings
 from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
 from stead.project.steps.build import open_builder
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, ErrorCode, SteadError
+from steadlib.errors import ErrorCode, SteadError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.base import clock
 from supervisor.model.messages.service import LoadOptions, LoadService
@@ -88,15 +89,16 @@ def find_lossy_redis(hosts: Hosts) -> str:
     return "" if accepts_lost_writes(config) else row.release
 
 
-def require_durable_redis(hosts: Hosts, updates: Sequence[PackageUpdate]) -> None:
-    """Refuse to deploy beside such a Redis, unless one of the updates replaces it."""
+def find_durability_lines(hosts: Hosts, updates: Sequence[PackageUpdate]) -> Iterator[MissingLine]:
+    """Yield the decision that such a Redis needs, unless one of the updates replaces it."""
     release, name = find_lossy_redis(hosts), f"{hosts.project.service}-{REDIS}"
     if release and all(update.ident != release for update in updates):
-        raise ConflictError(
-            name,
-            "loses its latest writes in a crash, and the fix restarts it once",
-            next=f"{hosts.project.format_command('up')} --refresh; or, to keep it as it is, run on "
-            f"{hosts.data_host.label}: sudo stead config apply {name} {DURABLE_KEY}=false",
+        yield MissingLine(
+            line="",
+            reason=f"{name} loses its latest writes in a crash, and the fix restarts it once",
+            alternative=f"run {hosts.project.format_command('up')} --refresh (or, to keep it as it "
+            f"is, run on {hosts.data_host.label}: sudo stead config apply {name} "
+            f"{DURABLE_KEY}=false)",
         )
 
 

@@ -7,16 +7,26 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from hart.runtime.server_login import TABLE, ServerLogin, read_declared_login, read_server_login
+from hart.runtime.server_login import (
+    TABLE,
+    ServerLogin,
+    build_ignored_password_error,
+    ignores_password,
+    read_declared_login,
+    read_server_login,
+)
 from stead.hosts.backups.backup_settings import StagedBackup
+from stead.hosts.plan_files import read_plan_text
 from stead.project import protection
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.agent_protocol.operations import DescribePackage
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
+from stead.project.steps.build import preview_package
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, SteadError, with_next
+from supervisor.model.verdict import is_serving
 
 
 def list_declared(package: Package) -> dict[str, ServerLogin]:
@@ -40,6 +50,18 @@ def require_isolation(hosts: Hosts, package: Package) -> None:
             "would let other programs use the server, because the project is not isolated",
             next=protection.ISOLATE_ADVICE,
         )
+
+
+def require_passed_passwords(hosts: Hosts) -> None:
+    """Refuse a plan that does not pass a generated password on, unless the project has served."""
+    service = hosts.project.service
+    rows = (host.services[service] for host in hosts.running)
+    if hosts.project_record.states or any(map(is_serving, rows)):
+        return
+    plan_text = read_plan_text(hosts.project_dir)
+    for kind, login in list_declared(preview_package(hosts.project_dir)).items():
+        if login.literal is None and ignores_password(kind, plan_text):
+            raise build_ignored_password_error(service, kind, f"{service}-{kind}")
 
 
 def _iter_changes(hosts: Hosts, package: Package) -> Iterator[tuple[str, ServerLogin, ServerLogin]]:

@@ -25,7 +25,7 @@ from hart.runtime.local_files import (
 )
 from hart.runtime.postgresql_variant import Variant, read_declared_variant
 from hart.runtime.redis_durability import DURABLE_KEY, REDIS
-from hart.runtime.server_login import TABLE, read_declared_login
+from hart.runtime.server_login import TABLE, ignores_password, read_declared_login
 from hart.toml import loads
 from steadlib.fields import Fields
 from supervisor.features.fleet.core.needs import NeededLogin, PackageNeeds
@@ -113,9 +113,7 @@ def _has_connections(release: ReleaseSettings) -> bool:
 
 
 def _ignores_password(release: ReleaseSettings, kind: str) -> bool:
-    """Return whether the plan refers to a server's address, but nowhere to its password."""
-    used = set(re.findall(rf"""[{{"'.]{kind}\.(\w+)[}}"' ]""", release.metadata.manifest))
-    return _has_connections(release) and "host" in used and used.isdisjoint({"url", "password"})
+    return _has_connections(release) and ignores_password(kind, release.metadata.manifest)
 
 
 def _reads_name(release: ReleaseSettings, kind: str, reference: str, key: str) -> bool:

@@ -30,6 +30,7 @@ from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOPIC
+from supervisor.features.projects.data_marks import iter_marks, suggest_remedies
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import is_service_healthy
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, is_broken
@@ -108,6 +109,7 @@ class ProjectCheck:
     def run(self, backup: BackupState) -> Iterator[Symptom]:
         yield from self._check_backups(backup)
         yield from self._check_services()
+        yield from self._check_data()
         yield from check_protection(self._host, self._service_name, self._record)
         yield from self._check_hosts()
         yield from self._check_database_url()
@@ -194,6 +196,20 @@ class ProjectCheck:
                     topic=name,
                     is_local=True,
                 )
+
+    def _check_data(self) -> Iterator[Symptom]:
+        """Report the services that still run, although all of their files are gone."""
+        for mark in iter_marks(self._host.root.path, self._service_name):
+            name, service = mark.service, self._host.services.get(mark.service)
+            if service is None or not service.serving or not mark.is_emptied or mark.is_disposable:
+                continue
+            yield self._build_symptom(
+                f"the files of {name} are gone, so it will not start again",
+                suggest_remedies(self._format_command, self._host.sys.hostname, name),
+                kind=IncidentKind.BACKUP,
+                topic=f"data of {name}",
+                is_local=True,
+            )
 
     def _should_skip(self, service: Service) -> bool:
         """Return whether a service is in a brief transition, or already has another incident."""

@@ -135,6 +135,7 @@ class Record(Struct, frozen=True, kw_only=True):
     - `operators_source` is the checkout that has last changed the operators of the ring.
     - `options` (for `svc load`), `certificates`, `database` and `backup_at` are the most recently
       applied settings.
+    - `has_disposable_data` is `disposable-data`, which lets the application start without files.
     - `changing` is true if a change of the options has begun but not finished, so that the options
       on the hosts may differ from `options`.
     - `unfinished_restore` is the command line of a restore that has put the backup with the ID
@@ -165,6 +166,7 @@ class Record(Struct, frozen=True, kw_only=True):
     certificates: str = ""
     database: str = ""
     backup_at: str = ""
+    has_disposable_data: bool = False
     changing: bool = False
     restoring: str = ""
     restored_backup: str = ""

@@ -35,10 +35,11 @@ def test_undeclared_data_blocks_host_changes_and_removed_hosts_are_cleaned(
     )
 
     lab.run_checked(first, f"rm {DATA}/guests")
+    lab.run(first, "stead svc accept-data greeter")  # It is needed if the file has lasted a while.
     ann.stead("host", "add", second, third)
     lab.run_checked(second, f"cat > {DATA}/guests", b"bob")
     project_file = (ann.folder / "stead.toml").read_text()
-    assert "each of the 3 hosts would have different data" in ann.stead("up")
+    assert "each of the 3 hosts would have different data" in ann.stead("up", code=Exit.CONFLICT)
     for options in ([], ["--purge"]):
         assert "stores data for greeter (guests)" in ann.stead(
             "host", "remove", second, "--yes", *options, code=Exit.CONFLICT

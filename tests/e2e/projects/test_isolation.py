@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from steadlib.errors import ErrorCode
+from tests.support.errors import assert_error
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.isolation import (
     DATABASE_SETTING,
@@ -100,11 +102,13 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
     """
     host, new_host = lab.boot(2)
     old = deploy_with_old_release(ann, old_release, [host])
+    assert_error(ann.run("up", "--yes", "--json", code=Exit.CONFLICT), ErrorCode.MISSING_LINES)
+    ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     ann.stead("up", "--yes")
     assert ann.run("run", "id", "-un").stdout == "hab\n"
     ann.stead("backup")
 
-    ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
+    ann.commit("stead.toml", "isolate = false", "isolate = true")
     with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("up", "--yes")
     assert set(responses) == {"one fine"}

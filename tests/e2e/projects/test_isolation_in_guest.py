@@ -136,10 +136,11 @@ def test_project_from_old_release_with_database_on_guest_can_be_isolated(
     with entered(lab.network):
         guest.boot()
     deploy_with_old_release(ann, old_release, [first, second])
+    ann.commit("stead.toml", "healthy-for", "isolate = false\ndisposable-data = true\nhealthy-for")
     ann.stead("up", "--yes")
     processes = [read_processes(lab, first), list_database_clients(lab, first)]
 
-    ann.commit("stead.toml", "healthy-for", "isolate = true\nhealthy-for")
+    ann.commit("stead.toml", "isolate = false", "isolate = true")
     with lab.send_requests(second, DOMAIN) as responses:
         # While the tunnel's port is blocked, the deployment fails and changes nothing.
         run_ip(lab, second, "rule add ipproto udp dport 9639 blackhole")

@@ -7,6 +7,8 @@ import subprocess
 
 import pytest
 
+from steadlib.errors import ErrorCode
+from tests.support.errors import assert_error
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -24,7 +26,7 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
     (host,) = lab.boot(1)
     lab.point_dns(DOMAIN, host)
     lab.run_nft(host, "add table inet foreign")
-    ann.create("greeter", f"{FAST_ROLLOUT}password = true\n")
+    ann.create("greeter", FAST_ROLLOUT)
     ann.commit("server.pl", "LocalAddr => $ARGV[0], ", "")  # Many applications ignore the address.
 
     def is_port_open() -> bool:
@@ -33,11 +35,14 @@ def test_password_protection_requires_firewall_and_reports_open_port(ann: Laptop
 
     # The package mirror lacks nftables at first.
     lab.run_checked(host, "mv /srv/mirror/nftables.deb /srv")
-    ann.stead("up", f"--host={host}", f"--domain={DOMAIN}", code=Exit.CONFLICT)
+    options = (f"--host={host}", f"--domain={DOMAIN}")
+    assert_error(ann.run("up", *options, "--json", code=Exit.CONFLICT), ErrorCode.NO_FIREWALL)
+    ann.commit("stead.toml", "healthy-for", "password = true\nhealthy-for")
+    ann.stead("up", *options, code=Exit.CONFLICT)
     assert not is_port_open()
 
     lab.run_checked(host, "mv /srv/nftables.deb /srv/mirror")
-    assert "nftables" in ann.stead("up", f"--host={host}", f"--domain={DOMAIN}")
+    assert "nftables" in ann.stead("up", *options)
     assert not is_port_open()
     # The nftables unit must stay off, because it would flush the rules of other programs.
     unit = lab.run(host, "systemctl is-enabled nftables; systemctl is-active nftables")

@@ -236,7 +236,7 @@ def test_the_application_moves_with_its_database_to_its_second_host(
 ) -> None:
     first, second = lab.boot(2)
     create_stateful_project(ann, "postgresql", has_files=False)
-    ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
+    ann.commit("stead.toml", "domains =", "disposable-data = true\ndomains =")
     ann.stead("up", *format_host_options([first, second]))
     lab.run_checked(second, "touch /hab/svc/greeter/data/thumbnail")
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
@@ -299,7 +299,7 @@ def test_restore_on_the_surviving_host_survives_interruptions(
 ) -> None:
     lost_host, survivor = lab.boot(2)
     create_stateful_project(ann, "postgresql")
-    ann.commit("stead.toml", "domains =", "separate-data = true\ndomains =")
+    ann.commit("stead.toml", "domains =", "disposable-data = true\ndomains =")
     ann.stead("up", *format_host_options([lost_host, survivor]))
     back_up_and_change_data(ann, lab, lost_host, f"--copy-to={tmp_path / 'copy'}")
     lab.power_off(lost_host)
@@ -403,3 +403,30 @@ def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
     assert "revert the settings MOOD" in ann.stead("restore", f"--host={new_host}", "--yes")
     # The file comes from the backup, while the database also gets the later commits.
     assert read_test_data(lab, new_host) == "saved fine ['current']"
+
+
+def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
+    create_stateful_project(ann, "postgresql")
+    ann.stead("up", f"--host={host}")
+    write_test_data(lab, host, "saved")
+    ann.stead("backup")
+    saved = read_test_data(lab, host)
+
+    def delete_data(service: str, first_command: str = "true") -> None:
+        test = f"test -e /hab/projects/greeter/had-files-{service}"
+        until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
+        lab.run_checked(host, f"{first_command}; find /hab/svc/{service}/data -mindepth 1 -delete")
+
+    delete_data("greeter-postgresql", "stead svc stop greeter-postgresql")
+    assert lab.run(host, "stead svc start greeter-postgresql --wait=10").returncode
+    assert lab.run(host, "ls -A /hab/svc/greeter-postgresql/data").stdout == ""
+    ann.stead("up", code=Exit.CONFLICT)
+    ann.stead("restore", "--yes")
+    assert read_test_data(lab, host) == saved
+
+    delete_data("greeter")
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    ann.stead("set", "MOOD=calm", code=Exit.CONFLICT)
+    ann.stead("--on", host.rpartition("@")[2], "svc", "accept-data", "greeter")
+    ann.stead("set", "MOOD=calm")

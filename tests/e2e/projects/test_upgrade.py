@@ -80,6 +80,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann.stead("status")
     ann.stead("set", "MOOD=cheerful")
     assert lab.get(host, DOMAIN) == "one cheerful"
+    ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     with pytest.MonkeyPatch.context() as patch:
         # Offer only the old release, so that the host is not upgraded yet.
         patch.setitem(ann.env, "STEAD_RELEASE", str(old_release))
@@ -106,7 +107,8 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     )
     ann.stead("status")
 
-    # A colleague has not upgraded yet.
+    # A colleague has not upgraded yet, and has a release that does not know `isolate`.
+    ann.commit("stead.toml", "isolate = false\n", "")
     old_laptop.stead("set", "MOOD=calm")
     assert lab.get(host, DOMAIN) == "one calm"
     deploy_and_roll_back(old_laptop, host)

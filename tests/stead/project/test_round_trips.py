@@ -4,68 +4,29 @@ To save round trips, the client fetches a snapshot (a batch of query results) fr
 caches it. The cache must never return stale results.
 """
 
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.protocol import ABILITIES, SNAPSHOTS, Response
-from stead.hosts.replies import Artifact
 from stead.project import snapshot, up
 from stead.project.agent import main
 from stead.project.agent_protocol import operations
 from stead.project.configuration.project_directory import find_project
 from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
-from stead.project.steps import connect
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base.control.client import error_to_wire
 from supervisor.features.projects.record import Record
-from tests.support.projects.fake_agent import DOMAIN, FIRST_RELEASE, FakeAgent
-from tests.support.projects.fake_ring import FakeRing
-from tests.support.projects.round_trips import ROLLOUT, trace_round_trips
+from tests.support.projects.fake_agent import FakeAgent
+from tests.support.projects.fake_deployments import FIRST, SECOND, deploy, ring
+from tests.support.projects.round_trips import ROLLOUT
+
+__all__ = ["ring"]  # Fixtures.
 
 ROUND_TRIPS_MAX = 25
 SSH_COMMANDS = 3  # Real hosts also need a login, an inspection and the start of the agent.
-FIRST, SECOND = f"shop/shop/{FIRST_RELEASE}", "shop/shop/1/20260102000000"
-PROJECT = f"""name = "shop"
-hosts = ["web1", "web2", "web3"]
-domains = ["{DOMAIN}"]
-certificates = "internal"
-"""
-
-
-@pytest.fixture
-def ring(tmp_path, monkeypatch):
-    (tmp_path / "stead.toml").write_text(PROJECT)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(snapshot, "AGE_MAX_S", 3600)
-    ring = FakeRing(tmp_path)
-    ring.release = FIRST
-    return ring
-
-
-def deploy(agents, release):
-    """Run `up`, and return the names of its sequential requests."""
-    path = f"{release.replace('/', '-')}-linux.hart"
-    artifacts = [Artifact(ident=release, path=path, key="shop-1", size=0)]
-    builder = SimpleNamespace(
-        build_application=lambda: release,
-        agent=SimpleNamespace(_ssh=None, call=lambda *_, **__: artifacts),
-        artifacts_dir="",
-        keys_dir="",
-    )
-
-    def connect_to_fakes(hosts, *_, **__):
-        hosts.start_agents(agents)
-        return builder, set()
-
-    with pytest.MonkeyPatch.context() as patch, trace_round_trips() as get_chain:
-        patch.setattr(connect, "connect", connect_to_fakes)
-        up.up(find_project("production"), up.Request())
-        return [name for name, _ in get_chain()]
 
 
 @pytest.mark.parametrize("has_snapshots", [True, False])

@@ -1,17 +1,23 @@
 """Passwords that an application declares or imports are protected."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import astuple
 
+from stead.hosts.protocol import ABILITIES
 from stead.hosts.replies import PackageUpdate
 from stead.project.agent_protocol.replies import Package
 from stead.project.configuration.variables import list_sensitive_values
 from stead.project.protection import UnenforceableError
 from stead.project.steps import refresh, server_logins, settings
 from stead.project.steps.build import preview_package
-from steadlib.errors import ConflictError
+from steadlib.errors import ConfigError, ConflictError
+from tests.support.projects.fake_agent import FakeAgent
+from tests.support.projects.fake_deployments import FIRST, SECOND, deploy, ring
+
+__all__ = ["ring"]  # Fixtures.
 
 
 @pytest.mark.parametrize("line", ['URL = "{redis.url}/0"', '[image.hosts]\ncache = "redis:6380"'])
@@ -102,11 +108,39 @@ def test_a_redis_that_loses_writes_needs_a_refresh_or_consent(hosts) -> None:
     hosts.data_host.label = "web1"
     hosts.data_host.services["shop-redis"] = SimpleNamespace(release="old")
     hosts.packages |= {"old": Package(defaults={}), "new": Package(defaults={"durable": True})}
-    with pytest.raises(ConflictError):
-        refresh.require_durable_redis(hosts, [])
-    refresh.require_durable_redis(hosts, [PackageUpdate(ident="old", replacement="new")])
+    assert list(refresh.find_durability_lines(hosts, []))
+    update = PackageUpdate(ident="old", replacement="new")
+    assert not list(refresh.find_durability_lines(hosts, [update]))
     hosts.configs["shop-redis.default"] = {"durable": False}
-    refresh.require_durable_redis(hosts, [])
+    assert not list(refresh.find_durability_lines(hosts, []))
     hosts.configs.clear()
     hosts.data_host.services["shop-redis"].release = "new"
-    refresh.require_durable_redis(hosts, [])
+    assert not list(refresh.find_durability_lines(hosts, []))
+
+
+@pytest.mark.parametrize(
+    ("line", "default", "is_refused"),
+    [
+        ("", "", True),
+        ('PASSWORD = "postgresql.password"', "", False),
+        ('URL = "{postgresql.url}?sslmode=disable"', "", False),
+        ("", 'postgresql.literal_password = ""', False),
+    ],
+)
+def test_a_plan_that_does_not_pass_its_password_on_is_refused(ring, line, default, is_refused):
+    (ring.directory / "habitat").mkdir()
+    plan = f'[connections]\nHOST = "postgresql.host"\n{line}\n'
+    (ring.directory / "habitat/plan.toml").write_text(plan)
+    (ring.directory / "habitat/default.toml").write_text(default)
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
+    with pytest.raises(ConfigError) if is_refused else nullcontext():
+        deploy(agents, FIRST)
+    assert bool(agents[0].record) != is_refused
+
+
+def test_a_plan_that_serves_without_the_password_is_deployed_again(ring):
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
+    deploy(agents, FIRST)
+    (ring.directory / "habitat").mkdir()
+    (ring.directory / "habitat/plan.toml").write_text('[connections]\nHOST = "postgresql.host"\n')
+    deploy(agents, SECOND)

@@ -84,6 +84,8 @@ class FakeAgent:
         self.installed = [f"{name}/{FIRST_RELEASE}" for name in (PROXY_PACKAGE, TUNNEL_PACKAGE)]
         self.archives, self.keys = [], ["stead-1.sym.key", "shop-1.pub"]
         self.backup_key, self.backup_place = "", ""
+        self.data_files, self.emptied_services = [], []
+        self.row_changes = {}  # How the status of each service differs from that of a new project.
 
     def start(self, *_, **__):
         pipes = Pipes(self)
@@ -115,8 +117,14 @@ class FakeAgent:
                 self.record = operation.value
             case operations.GetInventory():
                 return Inventory(
-                    installed=self.installed, packages=self.archives, keys=self.keys, has_nft=True
+                    installed=self.installed,
+                    packages=self.archives,
+                    keys=self.keys,
+                    has_nft=True,
+                    emptied_services=self.emptied_services,
                 )
+            case operations.ListDataFiles():
+                return self.data_files
             case InstallFiles():
                 self.archives += [path.rpartition("/")[2] for path in operation.paths]
                 self.installed.append("/".join(self.archives[-1].split("-")[:4]))
@@ -180,4 +188,5 @@ class FakeAgent:
 
     def describe(self, row):
         release = self.ring.release if row.service == "shop" else row.release
-        return replace(row, release=release, isolation=[], desired="up", ready=True)
+        row = replace(row, release=release, isolation=[], desired="up", ready=True)
+        return replace(row, **self.row_changes)

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.control import send
 from stead.hosts.agent.lock import take_lock
+from stead.hosts.agent.root import ROOT
 from stead.hosts.backups.data_directory import Exchange
 from stead.hosts.backups.databases import is_loaded
 from stead.hosts.operations import ListVersions
@@ -53,6 +54,7 @@ from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.systemd.host_setup import run_system_command
 from supervisor.cli.systemd.systemd_unit import SELINUX_LAUNCHER
+from supervisor.features.projects.data_marks import DataMark, iter_marks
 from supervisor.features.projects.services import (
     OUTCOMES_GROUP,
     list_project_groups,
@@ -135,6 +137,9 @@ def begin_cutover(request: operations.BeginCutover) -> None:
             for group in list_project_groups(request.service)
         },
         record=projects.read_raw_record(operations.ReadRecord(request.service)),
+        emptied_services=[
+            mark.service for mark in iter_marks(ROOT.path, request.service) if mark.is_emptied
+        ],
     )
     if not UNIT_PATH.exists() or UNIT_PATH.read_text() != UNIT_TEXT:
         write_atomic(UNIT_PATH, UNIT_TEXT.encode())
@@ -174,6 +179,8 @@ def exchange_data(request: operations.ExchangeData) -> list[str]:
     journal = write_journal(request.service, replace(journal, exchanges=paths))
     for exchange in exchanges:
         exchange.apply()
+    for directory in area.directories:  # The backup may be from before the service's first file.
+        DataMark(ROOT.path, request.service, directory.name).remove()
     write_journal(request.service, replace(journal, is_exchanged=True))
     return sorted(
         {str(exchange.former.parent) for exchange in exchanges if any(exchange.former.iterdir())}
@@ -368,6 +375,7 @@ def roll_back(service: str, journal: Journal, report: Callable[[str], None]) -> 
         for name in select_project_services(service, rows):
             send(UnloadService(name=name, wait_s=SERVICE_TIMEOUT_S))
         _revert_exchanges(journal, report)
+        _revert_marks(service, journal)
         # If another host has already rolled back, preserve the changes made since then.
         revert_groups(journal, only_own_writes=read_announcement(journal) is not None)
         journal = write_journal(service, replace(journal, exchanges=[], is_exchanged=False))
@@ -398,6 +406,15 @@ def _revert_exchanges(journal: Journal, report: Callable[[str], None]) -> None:
         # The directory only becomes empty once the last exchange has been reverted.
         with suppress(OSError):
             exchange.former.parent.rmdir()
+
+
+def _revert_marks(service: str, journal: Journal) -> None:
+    """Forget that the restored data had files. A service with files gets its mark again."""
+    for mark in iter_marks(ROOT.path, service):
+        if mark.service in journal.emptied_services:
+            mark.set()
+        else:
+            mark.remove()
 
 
 def revert_groups(journal: Journal, *, only_own_writes: bool = False) -> None:

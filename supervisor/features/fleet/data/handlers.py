@@ -145,10 +145,13 @@ def observe_migrations(view: RingView) -> ChangeOutcome:
 
 @handler()
 async def accept_data(host: Host, request: AcceptData, _: ProgressCallback) -> str:
-    keeper, service = host.parts[DataKeeper], require_service(host, request.service)
-    origin = keeper.find(keeper.find_name(service) or service.name).accept()
+    keeper, name = host.parts[DataKeeper], validate_service_name(request.service)
+    is_declared = name in keeper.read_declaration().services
+    if is_declared or not (origin := keeper.projects.accept(name)):
+        service = require_service(host, name)
+        origin = keeper.find(keeper.find_name(service) or service.name).accept()
     author = format_author(host, request)
-    host.journal.write("service", service.name, f"the data was {origin}", by=author)
+    host.journal.write("service", name, f"the data was {origin}", by=author)
     return origin
 
 

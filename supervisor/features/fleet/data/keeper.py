@@ -2,7 +2,8 @@
 
 The keeper follows every service of the fleet's declaration, also those of other hosts, and those
 whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
-follows the services that no file declares. service_data.py handles each of them.
+follows the services that no file declares. service_data.py handles each of them, and
+project_data.py the services of projects.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from supervisor.features.fleet.core.data_reports import (
 )
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.features.fleet.core.document import pack, read_document
+from supervisor.features.fleet.data.project_data import ProjectData
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.service_data import ServiceData
@@ -47,6 +49,7 @@ class DataKeeper(HostPart, DataGuard):
         self._host = host
         self._records = DataRecords(host)
         self._services: dict[str, ServiceData] = {}
+        self.projects = ProjectData(host)
         self._declaration = Declaration()
         self._facts: dict[str, bytes] = {}
         self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
@@ -85,16 +88,20 @@ class DataKeeper(HostPart, DataGuard):
     def admit(
         self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
     ) -> DataObstacle | None:
-        name = self.find_name(service)
-        return None if name is None else self.find(name).admit(prepared, config)
+        if (name := self.find_name(service)) is None:
+            return self.projects.admit(service)
+        return self.find(name).admit(prepared, config)
 
     def before_stop(self, service: Service) -> None:
-        if (name := self.find_name(service)) is not None:
+        if (name := self.find_name(service)) is None:
+            self.projects.before_stop(service)
+        else:
             self.find(name).passing_files.note_stop(service)
 
     def after_exit(self, service: Service) -> None:
-        name = self.find_name(service)
-        if name is not None and self.find(name).passing_files.has_cleaned_up(service):
+        if (name := self.find_name(service)) is None:
+            self.projects.after_exit(service)
+        elif self.find(name).passing_files.has_cleaned_up(service):
             self._records.save(name, has_had_files=False)
 
     def find_obstacle(self, service: Service) -> DataObstacle | None:
@@ -164,6 +171,9 @@ class DataKeeper(HostPart, DataGuard):
             with self._error_boundary.guard(name):
                 due_at = min(due_at, self.find(name).step(self.read_view(name)))
             self._update_report(name, self.find(name).build_report(self.read_view(name)))
+        with self._error_boundary.guard("projects"):
+            others = [item for item in host.services.values() if self.find_name(item) is None]
+            due_at = min(due_at, self.projects.step(others))
         if facts != self._facts:
             host.ring.publish()
             host.sync.notify_services_soon()  # After a rename, this host reads its own reports.

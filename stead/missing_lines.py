@@ -1,4 +1,4 @@
-"""Refuse a fleet file that leaves open a choice which only its author can make.
+"""Refuse a fleet or project file that leaves open a choice which only its author can make.
 
 Stead takes the safe default wherever it can. If the default would break a service or lose data,
 a rule returns the line that the file lacks. One refusal then names the lines of all rules, so that
@@ -15,15 +15,22 @@ from steadlib.errors import ConflictError, ErrorCode
 
 
 class MissingLine(Struct, frozen=True, kw_only=True):
-    """A line that a fleet file needs before it can be applied."""
+    """A line that a file needs before it can be applied."""
 
-    table: str  # For example, `service.shop`.
-    line: str  # Valid TOML, such as `separate-data = true`.
+    table: str = ""  # For example, `service.shop`. It is empty for the top level.
+    line: str  # Valid TOML, such as `separate-data = true`, or "" if only the alternative helps.
+    condition: str = ""  # A clause that says when the line is right, if it gives up safety.
     reason: str  # A clause that names its subject and says what would go wrong.
     alternative: str = ""  # What to do if the line is not what the user wants.
 
     def describe_remedy(self) -> str:
-        remedy = f"add {self.line} to [{self.table}]"
+        if not self.line:
+            return self.alternative
+        remedy = f"add {self.line}"
+        if self.table:
+            remedy += f" to [{self.table}]"
+        if self.condition:
+            remedy += f" if {self.condition}"
         return f"{remedy} (or {self.alternative})" if self.alternative else remedy
 
 
