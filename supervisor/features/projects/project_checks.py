@@ -206,9 +206,9 @@ class ProjectCheck:
             yield self._build_symptom(
                 f"the files of {name} are gone, so it will not start again",
                 suggest_remedies(self._format_command, self._host.sys.hostname, name),
-                kind=IncidentKind.BACKUP,
                 topic=f"data of {name}",
                 is_local=True,
+                report_after_s=0.0,
             )
 
     def _should_skip(self, service: Service) -> bool:

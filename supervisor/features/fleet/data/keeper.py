@@ -172,8 +172,11 @@ class DataKeeper(HostPart, DataGuard):
                 due_at = min(due_at, self.find(name).step(self.read_view(name)))
             self._update_report(name, self.find(name).build_report(self.read_view(name)))
         with self._error_boundary.guard("projects"):
-            others = [item for item in host.services.values() if self.find_name(item) is None]
-            due_at = min(due_at, self.projects.step(others))
+            for service in list(host.services.values()):
+                if self.find_name(service) is None:
+                    due_at = min(due_at, self.projects.step(service))
+                else:
+                    self.projects.forget(service)
         if facts != self._facts:
             host.ring.publish()
             host.sync.notify_services_soon()  # After a rename, this host reads its own reports.

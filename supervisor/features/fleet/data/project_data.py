@@ -7,7 +7,6 @@ core/data_states.py only that for emptied data applies, on each host alone.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
 from functools import partial
 from math import inf
 
@@ -58,22 +57,22 @@ class ProjectData:
         if mark is not None and self._passing_files[service.name].has_cleaned_up(service):
             mark.remove()
 
-    def step(self, services: Iterable[Service]) -> float:
-        """Mark the services that have files, and return the monotonic time of the next step."""
-        due_at = inf
-        for name in self._passing_files.keys() - self._host.services.keys():
-            del self._passing_files[name]
-        for service in services:
-            mark = self._find_mark(service)
-            if service.preparation.data_obstacle is not None:
-                if self.admit(service) is None:
-                    service.preparation.retry()
-            elif mark is None or mark.is_set or service.machine.state not in UP_STATES:
-                continue
-            elif self._passing_files[service.name].has_lasting_file(service):
-                mark.set()
-            due_at = clock.now() + FILES_POLL_S
-        return due_at
+    def step(self, service: Service) -> float:
+        """Mark a service that has files, and return the monotonic time of its next step."""
+        mark = self._find_mark(service)
+        if service.preparation.data_obstacle is not None:
+            if self.admit(service) is None:
+                service.preparation.retry()
+        elif mark is None or mark.is_set or service.machine.state not in UP_STATES:
+            return inf
+        elif self._passing_files[service.name].has_lasting_file(service):
+            mark.set()
+        return clock.now() + FILES_POLL_S
+
+    def forget(self, service: Service) -> None:
+        """Remove the mark of a service that a fleet file has taken over."""
+        if (mark := self._find_mark(service)) is not None:
+            mark.remove()
 
     def accept(self, name: str) -> str:
         """Let an emptied service start, loaded or not. Describe that, or return "" for others."""

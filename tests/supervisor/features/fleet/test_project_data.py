@@ -15,7 +15,7 @@ from tests.support.supervisor import simulated_holder, simulated_programs
 
 pytestmark = pytest.mark.simulation
 fleet = fleet_files.fleet
-FAILED_BACKUP = (CheckKind.BACKUP, Level.FAILED)
+FAILURE = (CheckKind.OTHER, Level.FAILED)
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def restarts(host, name):
 
 def list_problems(host):
     checks = host.send_command(CheckProject.command_name(), service="shop")["checks"]
-    return [check for check in checks if (check["kind"], check["result"]) == FAILED_BACKUP]
+    return [check for check in checks if (check["kind"], check["result"]) == FAILURE]
 
 
 @pytest.mark.parametrize("name", ["shop", "shop-postgresql"])
