@@ -71,6 +71,7 @@ class ErrorCode(StrEnum):
     UNSAVED_DATA = auto()
     UNKNOWN_ROUTE = auto()
     UNSUPPORTED_PACKAGE_FORMAT = auto()
+    WORK_UNFINISHED = auto()
     WRONG_KEY_KIND = auto()
 
 

@@ -158,7 +158,7 @@ STALL_GRACE_S: Final = HEALTH_TIMEOUT_S
 # The delay between the shutdown signal and SIGKILL. It fits ordinary requests and background tasks,
 # and servers such as Gunicorn, Puma and Sidekiq give up their work within it.
 SHUTDOWN_TIMEOUT_S: Final = 30.0
-# How long a planned stop waits for running jobs. One that hangs must not block a change for long.
+# How long a planned stop waits for running jobs. The command then fails, and stops nothing.
 JOB_WAIT_S: Final = 300.0
 # The default limit on the time between leaving the census and the shutdown signal. It matches the
 # timeout of the pre-stop hook.

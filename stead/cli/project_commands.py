@@ -25,7 +25,13 @@ FORWARDED: Final = (
     "why",
 )
 # These could be meant for this machine, so they are forwarded only to a host that `--on` names.
-FORWARDED_TO_NAMED_HOST: Final = ("svc logs", "svc restart", "svc run-once", "svc status")
+FORWARDED_TO_NAMED_HOST: Final = (
+    "svc logs",
+    "svc restart",
+    "svc run-once",
+    "svc status",
+    "svc stop-job",
+)
 
 
 class ProjectCommand(NamedTuple):

@@ -57,8 +57,6 @@ class HostConnection(Agent):
     read `svc status` rows.
     """
 
-    overdue_runs: frozenset[str] = frozenset()  # The job runs for which this command has waited.
-
     def __init__(self, ssh: Ssh) -> None:
         super().__init__(ssh)
         self.ssh = ssh

@@ -40,6 +40,10 @@ class StopSupervisor(Operation[None], tag="stop"):
     pass
 
 
+class ListKills(Operation[list[str]], tag="list_kills"):
+    within_s: float
+
+
 class UpgradeSupervisor(Operation[None], tag="upgrade"):
     pass
 

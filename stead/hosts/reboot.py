@@ -32,6 +32,8 @@ from steadlib.spelling import did_you_mean
 from supervisor.model.messages.supervisor import ReserveTurns
 
 POLL_S: Final = 1.0
+# This allows for the drain, the firmware of a physical server and the recovery of a database.
+REBOOT_TIMEOUT_S: Final = 900.0
 # `ufw limit ssh` blocks a client for as long as it opens six connections in 30 seconds.
 RECONNECT_S: Final = 7.0
 
@@ -56,7 +58,7 @@ class RebootedHosts(Struct, kw_only=True):
     upgrade_command: str
     reboot_command: str
     lock: Callable[[], None]
-    select_jobs: Callable[[HostConnection], running_jobs.Scope]
+    select_jobs: Callable[[HostConnection, float], running_jobs.Scope]
     are_links_up: Callable[[HostConnection], bool] = lambda _: True
 
 
@@ -89,7 +91,7 @@ def plan_reboots(
     plan = []
     for label in order:
         (host,) = (host for host in hosts.members if host.label == label)
-        plan += running_jobs.plan(hosts.select_jobs(host), wait_s)
+        plan += running_jobs.plan(hosts.select_jobs(host, wait_s))
         line = f"{host.shown_name}: drain and reboot"
         if interrupted := reboot_rules.list_interrupted_services(label, services):
             line += f"; unavailable until it is back: {', '.join(interrupted)}"
@@ -109,12 +111,13 @@ def require_others_serving(hosts: RebootedHosts, label: str) -> None:
             )
 
 
-def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], timeout_s: float) -> None:
+def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], wait_s: float) -> None:
     """Reboot the hosts in order, and stop at the first one that does not recover.
 
     A host loses its lock when it reboots. The lock is not taken again, because that could deadlock
     with another command, which the locks of the remaining hosts keep waiting anyway.
     """
+    timeout_s = wait_s or REBOOT_TIMEOUT_S  # A wait of 0 concerns only the jobs.
     for index, label in enumerate(order):
         untouched = order[index:]
         try:
@@ -122,10 +125,10 @@ def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], timeout_s: float) -
             host = hosts.members[position]
             map_concurrently(hosts.members, HostConnection.refresh_services)
             require_others_serving(hosts, label)
-            jobs = hosts.select_jobs(host)
-            running_jobs.wait(jobs, timeout_s)  # Reserved turns would block other restarts.
+            jobs = hosts.select_jobs(host, wait_s)
+            running_jobs.finish(jobs)  # Reserved turns would block other restarts.
             reserve_turns(hosts, host, timeout_s)
-            running_jobs.finish(jobs, timeout_s)  # Another run may have begun in the meantime.
+            running_jobs.finish(jobs)  # Another run may have begun in the meantime.
             reserve_turns(hosts, host, timeout_s)  # The reservation expires during a long wait.
             require_no_inhibitor(host.ssh)
             # Another host may have failed during the wait.
@@ -137,8 +140,10 @@ def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], timeout_s: float) -
             hosts.members[position] = wait_until_recovered(hosts, host, deadline)
         except SteadError as error:
             error.data |= {"rebooted": list(order[:index]), "remaining": list(untouched)}
-            if untouched:
-                resume = f"{hosts.reboot_command} {' '.join(untouched)}"
+            resume = f"{hosts.reboot_command} {' '.join(untouched)}"
+            if error.error_code == ErrorCode.WORK_UNFINISHED:
+                error.next = running_jobs.advise(resume)
+            elif untouched:
                 error.next = f"{error.next}; then {resume}" if error.next else resume
             raise
 

@@ -1,4 +1,4 @@
-"""Let running jobs finish before a planned stop, and name those that it interrupts.
+"""Let running jobs finish before a planned stop. Only `--wait 0` lets a stop interrupt them.
 
 Every step that stops an application, one of its databases or a whole host goes through this module.
 A rollout and an upgrade of the supervisor do not, because they leave jobs running.
@@ -11,20 +11,22 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple, Protocol
 
 from stead.hosts.host import map_concurrently
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import say
 from steadlib.cli.duration import describe_duration
+from steadlib.errors import ErrorCode, UnavailableError
 from steadlib.limits import JOB_WAIT_S
+from steadlib.listing import summarize_names
 from supervisor.cli.options import seconds_option
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 
 POLL_S: Final = 1.0
-# The services on each `JobHost` that a stop affects.
-# A mapping's key type is invariant, so this admits all classes that implement the protocol.
-Scope = Mapping[Any, Collection[str]]
 
 wait_option = seconds_option(
-    "--wait", "wait_s", f"Wait up to SECONDS for running jobs [default: {JOB_WAIT_S:g}]."
+    "--wait",
+    "wait_s",
+    f"Fail if running jobs take longer than SECONDS; 0 interrupts them [default: {JOB_WAIT_S:g}].",
+    default=JOB_WAIT_S,
 )
 
 
@@ -32,12 +34,19 @@ class JobHost(Protocol):
     """A host whose jobs can be watched. `HostConnection` describes the attributes."""
 
     services: dict[str, ServiceRow]
-    overdue_runs: frozenset[str]
 
     @property
     def label(self) -> str: ...
     def forget_replies(self) -> None: ...
     def refresh_services(self) -> None: ...
+
+
+class Scope(NamedTuple):
+    """The services on each `JobHost` that a stop affects, and how long it waits for their jobs."""
+
+    # A mapping's key type is invariant, so this admits all classes that implement the protocol.
+    services: Mapping[Any, Collection[str]]
+    wait_s: float
 
 
 class RunningJob(NamedTuple):
@@ -46,7 +55,6 @@ class RunningJob(NamedTuple):
     host: str
     service: str
     process: str
-    run_id: str
 
     def __str__(self) -> str:
         name = f"{self.process} of {self.service}" if self.process else self.service
@@ -64,52 +72,50 @@ def _iter_jobs(
 
 def read_running(scope: Scope) -> list[RunningJob]:
     """Ask the hosts that have jobs which of them are running."""
-    hosts_with_jobs = [host for host, names in scope.items() if any(_iter_jobs(host, names))]
+    services = scope.services
+    hosts_with_jobs = [host for host, names in services.items() if any(_iter_jobs(host, names))]
     for host in hosts_with_jobs:
         host.forget_replies()
     map_concurrently(hosts_with_jobs, lambda host: host.refresh_services())
     return [
-        RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "", run.id)
+        RunningJob(host.label, name, row.process if isinstance(row, ProcessRow) else "")
         for host in hosts_with_jobs
-        for name, row in _iter_jobs(host, scope[host])
+        for name, row in _iter_jobs(host, services[host])
         for run in row.runs or ()
         if run.outcome == JobOutcome.BEGUN
     ]
 
 
-def plan(scope: Scope, wait_s: float = JOB_WAIT_S) -> list[str]:
+def plan(scope: Scope) -> list[str]:
     """Describe what `finish` would do with the jobs that are running now."""
-    if not wait_s:
+    if not scope.wait_s:
         return [f"interrupt {job}" for job in read_running(scope)]
-    limit = describe_duration(wait_s)
+    limit = describe_duration(scope.wait_s)
     return [f"wait up to {limit} for {job} to finish" for job in read_running(scope)]
 
 
-def wait(scope: Scope, wait_s: float) -> list[RunningJob]:
-    """Wait until no job is running. Return the jobs that are still running at the deadline.
+def advise(command: str = "the command again") -> str:
+    """Return the next step after a wait has expired."""
+    return f"run {command} with a longer --wait SECONDS, or with --wait 0 to interrupt running work"
 
-    A run that has outlasted one wait does not delay the later steps of the command.
-    """
-    overdue = {run_id for host in scope for run_id in host.overdue_runs}
-    deadline = time.monotonic() + wait_s
+
+def finish(scope: Scope) -> None:
+    """Wait until no job is running, or raise UnavailableError. A limit of 0 ignores the jobs."""
+    if not scope.wait_s:
+        return
+    deadline, limit = time.monotonic() + scope.wait_s, describe_duration(scope.wait_s)
     announced: set[RunningJob] = set()
-    while (jobs := read_running(scope)) and time.monotonic() < deadline:
-        if all(job.run_id in overdue for job in jobs):
-            break
+    while jobs := read_running(scope):
+        if time.monotonic() >= deadline:
+            verb = "is" if len(jobs) == 1 else "are"
+            raise UnavailableError(
+                summarize_names([str(job) for job in jobs]),
+                f"{verb} still running after {limit}, so the command does not continue",
+                next=advise(),
+                error_code=ErrorCode.WORK_UNFINISHED,
+                jobs=[job._asdict() for job in jobs],
+            )
         for job in sorted(set(jobs) - announced):
-            say(f"waiting up to {describe_duration(wait_s)} for {job} to finish")
+            say(f"waiting up to {limit} for {job} to finish")
         announced.update(jobs)
         time.sleep(POLL_S)
-    for host in scope:
-        host.overdue_runs |= {job.run_id for job in jobs if job.host == host.label}
-    return jobs
-
-
-def finish(scope: Scope, wait_s: float = JOB_WAIT_S) -> None:
-    """Wait for the running jobs, and warn about each one that the caller may interrupt."""
-    for job in wait(scope, wait_s):
-        # A job that only loses its database connection may still finish, and must not run twice.
-        warn(
-            f"{job} is still running, and the next step may interrupt it; next: check its result "
-            "afterwards with stead status, because an interrupted run is not repeated"
-        )

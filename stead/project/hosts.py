@@ -32,6 +32,7 @@ from stead.project.snapshot import Snapshots
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
+from steadlib.limits import JOB_WAIT_S
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
@@ -114,6 +115,7 @@ class Hosts(ExitStack):
     def __init__(self, project: Project, directory: Path, *, assume_yes: bool = False) -> None:
         super().__init__()
         self.assume_yes = assume_yes
+        self.job_wait_s = JOB_WAIT_S  # The command's `--wait`.
         self.project = project
         self.project_dir = directory
         self.user_name = get_deployer_name(directory)  # The user who runs the command.

@@ -6,9 +6,7 @@ from collections.abc import Collection
 
 from stead.hosts.host import HostConnection
 from stead.hosts.pause import Application, Instance
-from stead.hosts.running_jobs import (
-    Scope,
-)
+from stead.hosts.running_jobs import Scope
 from stead.project.hosts import Host, Hosts
 from supervisor.features.projects.services import list_possible_servers, list_possible_services
 
@@ -16,7 +14,19 @@ from supervisor.features.projects.services import list_possible_servers, list_po
 def select_project(hosts: Hosts, members: Collection[Host] | None = None) -> Scope:
     """Return the project's services on the given hosts, or on all of them."""
     services = list_possible_services(hosts.project.service)
-    return dict.fromkeys(hosts.connected if members is None else members, services)
+    members = hosts.connected if members is None else members
+    return Scope(dict.fromkeys(members, services), hosts.job_wait_s)
+
+
+def list_returned_hosts(hosts: Hosts) -> list[Host]:
+    """Return the hosts that have come back after being declared lost."""
+    members = hosts.project_record.hosts
+    return [host for host in hosts.leaving if host.id in members and members[host.id].departed]
+
+
+def select_outdated(hosts: Hosts, members: Collection[Host]) -> Scope:
+    """Return the services of hosts with outdated data. Whatever they still accept would be lost."""
+    return select_project(hosts, members)._replace(wait_s=0)
 
 
 def select_application(hosts: Hosts) -> Application:
@@ -27,8 +37,10 @@ def select_application(hosts: Hosts) -> Application:
     return Application(project.service, instances, select_project(hosts), resume_command)
 
 
-def select_host(service: str, members: Collection[HostConnection], host: HostConnection) -> Scope:
+def select_host(
+    service: str, members: Collection[HostConnection], host: HostConnection, wait_s: float
+) -> Scope:
     """Return all services of a host, and the project's services that use its databases."""
     has_database = host.services.keys() & list_possible_servers(service)
     clients = dict.fromkeys(members, list_possible_services(service)) if has_database else {}
-    return {**clients, host: list(host.services)}
+    return Scope({**clients, host: list(host.services)}, wait_s)

@@ -149,12 +149,14 @@ def run_restore(
         check_can_deploy(hosts, deployment, context.request)
         if not context.request.force and "hosts" not in context.checkout.changed_keys:
             states.reject_outdated_hosts(hosts, context.checkout)
-        # The restore discards what a job writes, so it does not wait for one.
-        jobs = job_scopes.select_project(hosts)
+        returned = job_scopes.list_returned_hosts(hosts)
+        current = [host for host in hosts.connected if host not in returned]
+        jobs = job_scopes.select_project(hosts, current)
         confirm_plan(
             [
                 *plan.describe_replacement(hosts, options, backup, deployment),
-                *running_jobs.plan(jobs, wait_s=0),
+                *running_jobs.plan(jobs),
+                *running_jobs.plan(job_scopes.select_outdated(hosts, returned)),
                 *isolation.plan_restarts(hosts),
                 *removal.plan_removal(hosts, may_abandon_data=True),
             ],
@@ -172,6 +174,7 @@ def run_restore(
             [*staged.version_changes, *describe_other_changes(hosts, staged, package, options)],
             yes=hosts.assume_yes,
         )
+        running_jobs.finish(jobs)
         abandoned_hosts.reset_listed(hosts)
         ring.read_ring_keys(hosts)  # This raises an error if the hosts are in different rings.
         cutover = Cutover(hosts, options.retry_command)
@@ -181,7 +184,7 @@ def run_restore(
         ):
             prepare_hosts(hosts)
             backups.distribute_backup_key(hosts, "" if options.origin else backup.access.key)
-            running_jobs.finish(jobs, wait_s=0)
+            running_jobs.finish(jobs)  # Another run may have begun in the meantime.
             operation = Restore(
                 id=cutover.id,
                 backup=backup.id,

@@ -64,8 +64,9 @@ from stead.project.steps.build import preview_package
 from stead.project.steps.postgresql_releases import warn_about_mismatch
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
+from steadlib.errors import ConflictError, ErrorCode, NotFoundError, ServiceError, UnavailableError
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
+from steadlib.limits import JOB_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Member, Record
@@ -92,6 +93,7 @@ class Request:
     assume_yes: bool = False
     force: bool = False
     may_abandon_data: bool = False
+    job_wait_s: float = JOB_WAIT_S
     hosts_to_purge: Sequence[str] = ()
     restore_options: restore.RestoreOptions | None = None
     hosts_to_forget: Sequence[str] = ()
@@ -143,7 +145,10 @@ def up(
             f"{image_data.GENERATED_PLAN}, and deploying again"
         )
         second_request = Request(
-            assume_yes=request.assume_yes, force=request.force, adds_volumes=True
+            assume_yes=request.assume_yes,
+            force=request.force,
+            job_wait_s=request.job_wait_s,
+            adds_volumes=True,
         )
         result, unsaved = deploy_once(checkout, second_request, lambda *_: None)
     if unsaved:
@@ -186,6 +191,7 @@ def build_and_lock(
     """Set up the hosts, build the checkout, and hold the locks on all hosts during the block."""
     desired_state.validate_spec(checkout.project)
     with Hosts(checkout.project, checkout.path, assume_yes=request.assume_yes) as hosts:
+        hosts.job_wait_s = request.job_wait_s
         builder, ports = connect.connect(
             hosts,
             checkout,
@@ -245,7 +251,12 @@ def set_up_if_new(checkout: ProjectDirectory, request: Request) -> bool:
         if hosts.project_record.hosts or removal.list_unreachable_logins(hosts):
             return False
     with build_and_lock(checkout, request) as (context, working_tree):
-        join_ring(context, working_tree)
+        try:
+            join_ring(context, working_tree)
+        except UnavailableError as error:
+            if error.error_code == ErrorCode.WORK_UNFINISHED:  # This command has no `--wait`.
+                error.next = running_jobs.advise(checkout.project.format_command("up"))
+            raise
         removal.save_last_hosts(context.hosts)
     return True
 
@@ -513,9 +524,15 @@ def confirm_and_save_changes(context: RunContext) -> None:
     plan += restarts
     notes = plan_growth(hosts)
     stopping_hosts = hosts.connected if restarts or notes else hosts.leaving
-    notes += running_jobs.plan(job_scopes.select_project(hosts, stopping_hosts))
+    returned = job_scopes.list_returned_hosts(hosts)
+    jobs = job_scopes.select_project(
+        hosts, [item for item in stopping_hosts if item not in returned]
+    )
+    notes += running_jobs.plan(jobs)
+    notes += running_jobs.plan(job_scopes.select_outdated(hosts, returned))
     unprepared = protection.find_unprepared_hosts(hosts) if request.checks_protection else []
     confirm_plan(plan, yes=request.assume_yes, notes=protection.plan_installs(unprepared) + notes)
+    running_jobs.finish(jobs)  # Each step waits again, but by then, others may have been done.
     if request.checks_protection:
         protection.prepare_hosts(hosts, unprepared)
     is_risky_change = bool(plan) or "certificates" in context.checkout.changed_keys

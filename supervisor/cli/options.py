@@ -33,7 +33,13 @@ _DELEGATES: list[Sign] = []
 
 
 def seconds_option[F: Callable[..., Any]](
-    name: str, field: str, help_text: str, *, minimum: float = 0, is_local: bool = False
+    name: str,
+    field: str,
+    help_text: str,
+    *,
+    minimum: float = 0,
+    default: float | None = None,
+    is_local: bool = False,
 ) -> Callable[[F], F]:
     """Return a decorator that adds an option for a duration in seconds.
 
@@ -45,6 +51,7 @@ def seconds_option[F: Callable[..., Any]](
         name,
         field,
         type=seconds_type(min=minimum),
+        default=default,
         metavar="SECONDS",
         help=help_text,
     )

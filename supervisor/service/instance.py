@@ -68,6 +68,7 @@ from supervisor.service.handover import Handover
 from supervisor.service.health_checks.health_monitor import ServiceMonitor
 from supervisor.service.health_checks.unhealthy_restart import UnhealthyRestarter
 from supervisor.service.jobs.job import Job
+from supervisor.service.jobs.running import JobHold
 from supervisor.service.last_failure import FailureReporter, StartLog
 from supervisor.service.lifecycle_hooks.hooks import ServiceHooks
 from supervisor.service.lifecycle_hooks.init_hook import InitHook
@@ -133,6 +134,7 @@ class Service:
         self.error_boundary = ErrorBoundary(host, self.name, self.secrets.redact_error)
         self.current_operation = ServiceTask(host.tasks, self.name)
         self.job: Job | None = None  # Set only if the service is a job.
+        self._job_holds: frozenset[JobHold] = frozenset()
         self.hooks = ServiceHooks(self)
         self.init_hook = InitHook(self)
         self.release_hook = ReleaseHook(self)
@@ -209,6 +211,19 @@ class Service:
 
     def set_awaiting_way(self, is_awaiting: bool) -> None:
         self.is_awaiting_way = is_awaiting
+
+    @property
+    def job_holds(self) -> frozenset[JobHold]:
+        return self._job_holds
+
+    def set_job_hold(self, hold: JobHold, *, is_held: bool) -> None:
+        """Begin or end a period in which the service and its processes start no scheduled run."""
+        if is_held == (hold in self._job_holds):
+            return
+        self._job_holds ^= {hold}
+        for process in (self, *self.processes.values()):
+            if process.job is not None:
+                process.job.on_holds_changed()
 
     def set_loaded(self, loaded: bool) -> None:
         """Set whether the service remains loaded when it is down.

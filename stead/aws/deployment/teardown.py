@@ -18,6 +18,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ssh.teardown import select_jobs, stop_clients
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
+from stead.hosts.killed_processes import KillReport
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.limits import JOB_WAIT_S
@@ -26,7 +27,12 @@ DELETIONS_MAX: Final = 1000  # S3 deletes at most this many objects in one call.
 
 
 def tear_down(
-    fleet: FleetFile, wait_s: float = JOB_WAIT_S, *, purge: bool, yes: bool
+    fleet: FleetFile,
+    wait_s: float = JOB_WAIT_S,
+    *,
+    purge: bool,
+    yes: bool,
+    kills: KillReport | None = None,
 ) -> tuple[list[str], list[str]]:
     """Return the instances that were terminated, and a description of what is kept."""
     with closing(Account(fleet)) as account:
@@ -55,11 +61,16 @@ def tear_down(
         else:
             kept = data
         with ExitStack() as logins:
-            jobs = find_jobs(account, fleet, logins) if instances and wait_s else {}
-            plan[:0] = running_jobs.plan(jobs, wait_s)
+            jobs = running_jobs.Scope({}, wait_s)
+            if instances and wait_s:
+                jobs = find_jobs(account, fleet, logins, wait_s)
+            plan[:0] = running_jobs.plan(jobs)
             confirm_plan(plan, yes=yes, notes=[f"keep {line}" for line in kept])
-            running_jobs.finish(jobs, wait_s)
-            stop_clients(jobs.keys(), may_interrupt=not wait_s)
+            running_jobs.finish(jobs)
+            report = kills or KillReport()
+            stop_clients(jobs.services.keys(), may_interrupt=not wait_s)
+            for host in jobs.services:
+                report.add_host(host)
         if current.hosts is not None:
             stacks.delete(account, current.hosts, fleet.name)
         if purge:
@@ -67,11 +78,13 @@ def tear_down(
         return instances, kept
 
 
-def find_jobs(account: Account, fleet: FleetFile, logins: ExitStack) -> running_jobs.Scope:
-    """Return the services of the instances that respond, or raise an error without a login."""
+def find_jobs(
+    account: Account, fleet: FleetFile, logins: ExitStack, wait_s: float
+) -> running_jobs.Scope:
+    """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
         connections = logins.enter_context(hosts.connect(account, fleet))
-        return select_jobs(connections, connections.usable)
+        return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
         raise UnavailableError(
             f"the fleet {fleet.name}",

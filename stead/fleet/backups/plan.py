@@ -149,7 +149,7 @@ def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[
         return f"{reason}, but only when the service starts again"
     if len(targets) > 1 and not has_leader:
         return f"{reason}; only one host gets it, and the others start empty"
-    return reason if has_leader else f"{reason}; the service pauses briefly"
+    return reason if has_leader else f"{reason}; the service and its clients pause briefly"
 
 
 def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[str]:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from stead.fleet import placement
 from stead.fleet.ring import Ring, RingState
+from stead.hosts import running_jobs
 from stead.hosts.backups.restore_time import LATEST, describe_moment, parse_at
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.options import yes_option
@@ -23,6 +24,7 @@ from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import (
     ConflictError,
+    ErrorCode,
     NotFoundError,
     SteadError,
     UnavailableError,
@@ -211,6 +213,7 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
     is_flag=True,
     help="Continue even if some of the data, such as an index, cannot be restored.",
 )
+@running_jobs.wait_option
 @root_option
 @yes_option
 @json_option
@@ -219,6 +222,7 @@ def restore(
     service: str | None,
     hostname: str | None,
     at: str | None,
+    wait_s: float,
     root: str | None,
     *,
     partial: bool,
@@ -227,10 +231,11 @@ def restore(
 ) -> None:
     """Replace a service's data with its newest backup, the backup ID, or that of a moment.
 
-    The backup is loaded and verified before the service is stopped. The replaced data is kept on
-    each host, and standbys copy the restored data. Releases, settings and secrets stay as they are.
-    The service and those that bind it run their release hooks again, so to undo a migration, run
-    `stead rollback` first. To rebuild a fleet on new hosts, run `stead apply` instead.
+    The backup is loaded and verified first. Then the services that bind the service finish their
+    work and stop until it is back. The replaced data is kept on each host, and standbys copy the
+    restored data. Releases, settings and secrets stay as they are. The service and its clients run
+    their release hooks again, so to undo a migration, run `stead rollback` first. To rebuild a
+    fleet on new hosts, run `stead apply` instead.
 
     Beside fleet.toml, you can also run this command as `stead restore`.
 
@@ -252,6 +257,7 @@ def restore(
         at=None if moment == LATEST else moment,
         is_latest=moment == LATEST,
         allows_differences=partial,
+        job_wait_s=wait_s,
     )
     # A dry run returns the backup or moment that would be restored, for the user to confirm.
     point = ring.send_to(host, replace(request, dry_run=True))
@@ -262,10 +268,12 @@ def restore(
         f"replace the data of {subject} with {describe_source(point)}",
         f"restart {subject}, and run any release hook again",
     ]
-    if clients := state.fleet.declaration.list_clients(name):
-        steps.append(
-            f"restart its clients if they have a release hook to run: {', '.join(clients)}"
-        )
+    if clients := ", ".join(state.fleet.declaration.list_clients(name)):
+        if wait_s:
+            steps.append(f"let its clients finish their work, and stop them meanwhile: {clients}")
+        else:
+            steps.append(f"interrupt the running work of its clients: {clients}")
+        steps.append("run the release hooks of its clients again")
     confirm_plan(steps, yes=yes)
     if moment is None:  # A newer backup may have been made while the operator was reading.
         request = replace(request, backup_id=point.backup_id)
@@ -273,6 +281,8 @@ def restore(
         point = ring.send_to(host, replace(request, wait_s=RESTORE_WAIT_S))
     except UnavailableError as error:
         advice = f"unless stead why {name} shows a restore, repeat it or choose another backup"
+        if error.error_code == ErrorCode.WORK_UNFINISHED:
+            advice = f"or {running_jobs.advise()}"
         error.next = f"{error.next}; {advice}" if error.next else advice
         raise
     for note in point.notes:

@@ -17,6 +17,7 @@ from stead.fleet.destination import can_log_in, select_fleet
 from stead.fleet.selector import selector_option
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.databases import FleetDatabases
+from stead.hosts import running_jobs
 from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
 from stead.hosts.options import yes_option
@@ -100,12 +101,13 @@ def dump(file: str, service: str | None, server: str | None, selector: str, *, f
     affects_others=True,
 )
 @access.source_file_argument
+@running_jobs.wait_option
 @service_option
 @selector_option
 @yes_option
 @json_option
 def import_dump(
-    file: BinaryIO, service: str | None, selector: str, *, yes: bool, as_json: bool
+    file: BinaryIO, wait_s: float, service: str | None, selector: str, *, yes: bool, as_json: bool
 ) -> None:
     """Load FILE into a new database, and restart the services that use it.
 
@@ -122,7 +124,8 @@ def import_dump(
         importing.confirm_import(database, ", ".join(users), yes=yes)
         databases.lock("database import")
         database = databases.locate(database.service, database.kind)  # The leader may have changed.
-        former = importing.replace_database(database, databases.select_application(users), file)
+        application = databases.select_application(users, wait_s)
+        former = importing.replace_database(database, application, file)
         importing.show_result(former, shell_command, as_json=as_json)
 
 

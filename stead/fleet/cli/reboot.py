@@ -7,11 +7,10 @@ stead/hosts/reboot.py then reboots them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 import click
 
@@ -22,7 +21,8 @@ from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.network import are_links_up
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.options import yes_option
-from stead.hosts.reboot import RebootedHosts, confirm_and_reboot
+from stead.hosts.reboot import REBOOT_TIMEOUT_S, RebootedHosts, confirm_and_reboot
+from stead.hosts.running_jobs import Scope
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.reboot import describe_for_reboot
 from stead.project_location import PROJECT_FILE
@@ -32,8 +32,19 @@ from steadlib.cli.options import json_option
 from steadlib.errors import UsageError
 from supervisor.cli.options import seconds_option
 
-# This allows for the drain, the firmware of a physical server and the recovery of a database.
-REBOOT_TIMEOUT_S: Final = 900.0
+
+def select_jobs(members: Sequence[HostConnection], host: HostConnection, wait_s: float) -> Scope:
+    """Return all services of a fleet's host, and those of other hosts that bind one of them."""
+    groups = {row.group for row in host.services.values()}
+    clients = {
+        member: [
+            name
+            for name, row in member.services.items()
+            if any(bind.partition(":")[2] in groups for bind in row.binds)
+        ]
+        for member in members
+    }
+    return Scope({**clients, host: list(host.services)}, wait_s)
 
 
 @contextmanager
@@ -70,7 +81,7 @@ def connect(text: str) -> Iterator[RebootedHosts]:
             upgrade_command="stead apply fleet.toml",
             reboot_command="stead host reboot",
             lock=partial(connections.lock, connections.entries, "host reboot"),
-            select_jobs=lambda host: {host: list(host.services)},
+            select_jobs=partial(select_jobs, members),
             are_links_up=partial(are_links_up, connections.read_state(connections.entries[0])),
         )
 
@@ -85,14 +96,15 @@ def connect(text: str) -> Iterator[RebootedHosts]:
 @seconds_option(
     "--wait",
     "wait_s",
-    "Wait up to SECONDS each for a host's jobs, its turn and its recovery [default: 900].",
-    minimum=1,
+    "Wait up to SECONDS each for a host's jobs, its turn and its recovery. 0 interrupts the jobs, "
+    f"and keeps the default for the rest [default: {REBOOT_TIMEOUT_S:g}].",
+    default=REBOOT_TIMEOUT_S,
 )
 @selector_option
 @yes_option
 @json_option
 def reboot(
-    names: tuple[str, ...], wait_s: float | None, selector: str, *, yes: bool, as_json: bool
+    names: tuple[str, ...], wait_s: float, selector: str, *, yes: bool, as_json: bool
 ) -> None:
     """Reboot the given hosts, or all hosts of the project or fleet.toml, one at a time.
 
@@ -107,7 +119,7 @@ def reboot(
       stead host reboot web2.example.org --yes
     """
     with connect(selector) as hosts:
-        order = confirm_and_reboot(hosts, names, wait_s or REBOOT_TIMEOUT_S, yes=yes)
+        order = confirm_and_reboot(hosts, names, wait_s, yes=yes)
     shown_names = {host.label: host.shown_name for host in hosts.members}
     outcome = f"rebooted {', '.join(shown_names[label] for label in order)}"
     show_outcome({"rebooted": order}, outcome, as_json=as_json)

@@ -48,11 +48,12 @@ from supervisor.features.fleet.messages import FleetState
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="HOST...")
 @purge_option
+@running_jobs.wait_option
 @selector_option
 @yes_option
 @json_option
 def remove_host(
-    hosts: tuple[str, ...], selector: str, *, purge: bool, yes: bool, as_json: bool
+    hosts: tuple[str, ...], wait_s: float, selector: str, *, purge: bool, yes: bool, as_json: bool
 ) -> None:
     """Delete the hosts' lines from the fleet file, apply it, and expel them from the ring.
 
@@ -78,13 +79,13 @@ def remove_host(
         surveys = teardown.survey_hosts(connections, entries)
         refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
         member_ids = identify_members(connections, entries, state)
-        jobs = teardown.select_jobs(connections, surveys)
+        jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = running_jobs.plan(jobs)
         plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
         confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
-        running_jobs.finish(jobs)
+        teardown.end_jobs(jobs)
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)

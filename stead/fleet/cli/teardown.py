@@ -9,25 +9,26 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 import click
 
 from stead.fleet import cloud
 from stead.fleet.cli.services import require_login
 from stead.fleet.destination import Destination, select_fleet
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.selector import selector_option
 from stead.fleet.ssh import earlier_hosts, teardown
 from stead.fleet.ssh.connections import Connections
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
+from stead.hosts.killed_processes import KillReport, read_kills
 from stead.hosts.options import yes_option
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import SteadError, joined
-from steadlib.limits import JOB_WAIT_S
 from supervisor.features.fleet.messages import GetFleet
 
 purge_option = click.option(
@@ -41,9 +42,7 @@ purge_option = click.option(
 @selector_option
 @yes_option
 @json_option
-def down(
-    selector: str, wait_s: float | None = None, *, purge: bool, yes: bool, as_json: bool
-) -> None:
+def down(selector: str, wait_s: float, *, purge: bool, yes: bool, as_json: bool) -> None:
     """Stop all services, the supervisors and the depot, after asking for confirmation.
 
     Running jobs finish first. The services stay stopped after a reboot, and the next `stead apply`
@@ -57,19 +56,28 @@ def down(
     destination = require_login(fleet, "on each host, run stead sup uninstall")
     say(f"using the fleet {fleet.name} from {fleet.source}")
     kept: list[str] = []
-    wait_s = JOB_WAIT_S if wait_s is None else wait_s
+    kills = KillReport()
     if destination is Destination.THIS_MACHINE:
-        stopped = stop_local_fleet(fleet, wait_s, purge=purge, yes=yes)
+        stopped = stop_local_fleet(fleet, wait_s, kills, purge=purge, yes=yes)
     elif destination is Destination.AWS:
-        stopped, kept = cloud.load("teardown").tear_down(fleet, wait_s, purge=purge, yes=yes)
+        tear_down = cloud.load("teardown").tear_down
+        stopped, kept = tear_down(fleet, wait_s, purge=purge, yes=yes, kills=kills)
     else:
-        stopped = stop_ssh_hosts(fleet, wait_s, purge=purge, yes=yes)
+        stopped = stop_ssh_hosts(fleet, wait_s, kills, purge=purge, yes=yes)
     outcome = "is deleted" if purge else "is stopped; to start it again: stead apply fleet.toml"
-    result = {"fleet": fleet.name, "stopped": stopped, "purged": purge, "kept": kept}
+    result = {
+        "fleet": fleet.name,
+        "stopped": stopped,
+        "purged": purge,
+        "kept": kept,
+        "killed": kills.lines,
+    }
     show_outcome(result, f"the fleet {fleet.name} {outcome}", as_json=as_json)
 
 
-def stop_local_fleet(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -> list[str]:
+def stop_local_fleet(
+    fleet: FleetFile, wait_s: float, kills: KillReport, *, purge: bool, yes: bool
+) -> list[str]:
     from stead.fleet.local.machine import LocalMachine  # Fleets on SSH hosts do not need this.
 
     machine = LocalMachine(fleet)
@@ -77,18 +85,22 @@ def stop_local_fleet(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool)
     if not machine.directory.exists():
         return list(fleet.hosts) if machine.stop_orphans() else []
     deletion = [f"delete {machine.directory} with all data"] if purge else []
-    jobs, stop = machine.select_jobs(), "stop all services of the fleet on this machine"
-    confirm_plan([*running_jobs.plan(jobs, wait_s), stop, *deletion], yes=yes)
+    stop = "stop all services of the fleet on this machine"
+    confirm_plan([*running_jobs.plan(machine.select_jobs(wait_s)), stop, *deletion], yes=yes)
     machine.create_directory()  # This also locks out other commands.
-    running_jobs.finish(jobs, wait_s)
+    machine.adopt_services()
+    running_jobs.finish(machine.select_jobs(wait_s))
     with show_still_running("the teardown"):
         machine.stop()
+        kills.add(LOCAL_HOST, partial(read_kills, machine.root))
         if purge:
             machine.delete()
     return list(fleet.hosts)
 
 
-def stop_ssh_hosts(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -> list[str]:
+def stop_ssh_hosts(
+    fleet: FleetFile, wait_s: float, kills: KillReport, *, purge: bool, yes: bool
+) -> list[str]:
     with Connections(fleet) as connections:
         surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
         others = list_other_members(
@@ -97,13 +109,13 @@ def stop_ssh_hosts(fleet: FleetFile, wait_s: float, *, purge: bool, yes: bool) -
         notes = [
             f"{name} is in the ring but not in the file, so it keeps running" for name in others
         ]
-        jobs = teardown.select_jobs(connections, surveys)
+        jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = teardown.describe(connections, surveys, purge=purge)
-        confirm_plan([*running_jobs.plan(jobs, wait_s), *plan], yes=yes, notes=notes)
+        confirm_plan([*running_jobs.plan(jobs), *plan], yes=yes, notes=notes)
         connections.lock(surveys, "down")
-        running_jobs.finish(jobs, wait_s)
-        teardown.stop_clients(jobs.keys(), may_interrupt=not wait_s)
-        teardown.stop_hosts(connections, list(surveys), purge=purge)
+        running_jobs.finish(jobs)
+        teardown.stop_clients(jobs.services.keys(), may_interrupt=not wait_s)
+        teardown.stop_hosts(connections, list(surveys), purge=purge, kills=kills)
         if connections.failures:
             raise joined(list(connections.failures.values()))
         if purge:

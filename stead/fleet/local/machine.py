@@ -67,7 +67,6 @@ class LocalJobHost:
     def __init__(self, root: Root) -> None:
         self._root = root
         self.services: dict[str, ServiceRow] = {}
-        self.overdue_runs: frozenset[str] = frozenset()
 
     def forget_replies(self) -> None:
         """Do nothing, because every query reaches the supervisor."""
@@ -178,18 +177,21 @@ class LocalMachine:
                 break
         raise self.build_start_error("supervisor")
 
-    def select_jobs(self) -> Scope:
+    def select_jobs(self, wait_s: float) -> Scope:
         """Return all services, if the supervisor is running."""
         if self.read_supervisor_build() is None:
-            return {}
+            return Scope({}, wait_s)
         host = LocalJobHost(self.root)
         host.refresh_services()
-        return {host: list(host.services)}
+        return Scope({host: list(host.services)}, wait_s)
+
+    def adopt_services(self) -> None:
+        """Start a supervisor for any services that have outlived one that was killed."""
+        if self.read_supervisor_build() is None and any(self.root.sup.glob("held/*")):
+            self.start_supervisor()
 
     def stop(self) -> None:
-        """Stop the services and both servers."""
-        if self.read_supervisor_build() is None and any(self.root.sup.glob("running/*")):
-            self.start_supervisor()  # Services outlive a supervisor that was killed.
+        """Stop the supervisor's services and both servers."""
         if self.read_supervisor_build() is not None:
             send(str(self.root.path), Terminate())
         self.depot.stop()

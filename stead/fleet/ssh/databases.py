@@ -15,6 +15,7 @@ from stead.hosts.database.access import URL_SCHEMES, Database
 from stead.hosts.database.operations import BoundDatabase
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.pause import Application, Instance
+from stead.hosts.running_jobs import Scope
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
@@ -92,7 +93,7 @@ class FleetDatabases:
             and self._read_names(name, kind, group).database == database.bound.database
         ]
 
-    def select_application(self, services: Sequence[str]) -> Application:
+    def select_application(self, services: Sequence[str], job_wait_s: float) -> Application:
         """Return all instances of the services, or raise an error if one cannot be stopped."""
         instances: list[Instance] = []
         for member in self._state.hosts:
@@ -101,7 +102,7 @@ class FleetDatabases:
                 host.refresh_services()
                 instances += [Instance(host, name) for name in names if name in host.services]
         # Their running jobs must finish first.
-        job_scope = {instance.host: services for instance in instances}
+        job_scope = Scope({instance.host: services for instance in instances}, job_wait_s)
         resume = " && ".join(f"stead --on all svc start {name}" for name in services)
         return Application(", ".join(services), instances, job_scope, resume)
 

@@ -8,6 +8,8 @@ from pathlib import Path
 from hart.root import DEFAULT_ROOT, Root
 from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
 from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
+from stead.hosts.killed_processes import read_kills
+from stead.hosts.operations import ListKills
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import is_in_fleet
 from stead.project.agent.uninstall import delete, find_installation, list_installation, remove_stead
@@ -40,6 +42,10 @@ def stop_host(request: StopHost) -> None:
         run_system_command("systemctl", "disable", "--now", DEPOT_UNIT)
 
 
+def list_kills(request: ListKills) -> list[str]:
+    return read_kills(Root(DEFAULT_ROOT), request.within_s)
+
+
 def list_purged_data(_: ListPurgedData) -> list[str]:
     installation = list_installation(Root(DEFAULT_ROOT), SYSTEM)
     depot_paths = DEPOT_PATHS if has_own_depot() else ()
@@ -65,4 +71,4 @@ def purge_host(_: PurgeHost) -> list[str]:
     return [*remaining, *map(str, installation.foreign)]
 
 
-OPERATIONS = (stop_host, list_purged_data, purge_host)
+OPERATIONS = (stop_host, list_kills, list_purged_data, purge_host)

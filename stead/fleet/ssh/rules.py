@@ -22,6 +22,7 @@ FIRST_PRIVATE_VERSION: Final = (0, 6)  # Older versions can neither run nor use 
 ERASE_ADVICE: Final = (
     "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
 )
+LIVE_UNIT_STATES: Final = ("active", "activating", "deactivating", "reloading")
 UNIT_MARK: Final = "# Managed by stead apply."
 # This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
 # `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
@@ -30,6 +31,7 @@ tell hostname "$(uname -n)"
 tell keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key$//p' | xargs)"
 tell former_keys "$(cd /hab/cache/keys 2>/dev/null && ls | sed -n 's/\.sym\.key\.removed$//p' | xargs)"
 tell supervisor "$(systemctl is-active stead 2>/dev/null)"
+tell processes "$(ls /hab/sup/default/held 2>/dev/null | grep -v '[.]_format' | head -n 1)"
 tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
@@ -47,6 +49,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     ring_keys: frozenset[str] = frozenset()  # Each name is RING-REVISION.
     former_ring_keys: frozenset[str] = frozenset()  # These were replaced, or erased by a removal.
     runs_supervisor: bool = False
+    may_run_services: bool = False  # They can outlast their supervisor, and even its unit.
     runs_depot: bool = False
     has_foreign_depot: bool = False  # Whether it has a depot that `stead apply` has not set up.
     has_own_depot: bool = False
@@ -58,12 +61,15 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     @classmethod
     def parse(cls, output: str) -> HostSurvey:
         facts = preflight.parse_facts(output)
+        unit_state = facts.get("supervisor", "")
+        has_failed_with_processes = unit_state == "failed" and bool(facts.get("processes"))
         return cls(
             system=preflight.Survey.parse(output),
             hostname=facts.get("hostname", ""),
             ring_keys=frozenset(facts.get("keys", "").split()),
             former_ring_keys=frozenset(facts.get("former_keys", "").split()),
-            runs_supervisor=facts.get("supervisor") == "active",
+            runs_supervisor=unit_state == "active",
+            may_run_services=unit_state in LIVE_UNIT_STATES or has_failed_with_processes,
             runs_depot=facts.get("depot") == "active",
             has_foreign_depot=facts.get("depot_unit", "") not in ("", UNIT_MARK),
             has_own_depot=facts.get("depot_unit") == UNIT_MARK,

@@ -8,7 +8,7 @@ host is named by its *entry* in [hosts].
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
@@ -17,13 +17,16 @@ from stead.fleet.ssh import rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
 from stead.fleet.ssh.rules import HostSurvey
+from stead.hosts import running_jobs
 from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.killed_processes import KillReport
 from stead.hosts.running_jobs import Scope
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.lifecycle.order import stop_order
+from supervisor.model.messages.service import StopJob
 from supervisor.model.messages.supervisor import BeginShutdown
 from supervisor.model.spec.spec import ServiceSpec
 
@@ -100,18 +103,45 @@ def _list_purged_data(connections: Connections, entry: str) -> list[str]:
         return [str(DEFAULT_ROOT)]  # An older host cannot list what is in it.
 
 
-def select_jobs(connections: Connections, entries: Iterable[str]) -> Scope:
-    """Return all services of the hosts whose supervisors respond."""
-    scope = {}
+def select_jobs(connections: Connections, entries: Iterable[str], wait_s: float) -> Scope:
+    """Return all services of the hosts whose supervisors respond.
+
+    Raise UnavailableError if another host may be running services, unless `wait_s` is 0.
+    """
+    services: dict[HostConnection, list[str]] = {}
 
     def read_services(entry: str) -> None:
-        with suppress(UnavailableError):  # A host with a broken supervisor must still be stopped.
+        try:
             host = connections.open_agent(entry)
             host.refresh_services()
-            scope[host] = list(host.services)
+        except UnavailableError as error:
+            if wait_s and connections.survey(entry).may_run_services:
+                raise UnavailableError(
+                    entry,
+                    f"may be running services, but cannot be asked about them: {error.describe()}",
+                    next="repeat the command when its supervisor responds, or pass --wait 0 to "
+                    "interrupt their work",
+                    error_code=ErrorCode.WORK_UNFINISHED,
+                ) from error
+        else:
+            services[host] = list(host.services)
 
     map_concurrently(entries, read_services)
-    return scope
+    return Scope(services, wait_s)
+
+
+def end_jobs(scope: Scope) -> None:
+    """Wait for the running jobs, or interrupt them. A host unloads no service that has one."""
+    running_jobs.finish(scope)
+    if scope.wait_s:
+        return
+    hosts = {host.label: host for host in scope.services}
+    for job in running_jobs.read_running(scope):
+        try:
+            hosts[job.host].send(StopJob(name=job.service, process=job.process))
+        except SteadError as error:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older host does not wait.
+                raise
 
 
 def stop_clients(hosts: Collection[HostConnection], *, may_interrupt: bool) -> None:
@@ -155,14 +185,24 @@ def stop_clients(hosts: Collection[HostConnection], *, may_interrupt: bool) -> N
 
 
 def stop_hosts(
-    connections: Connections, entries: Sequence[str], *, purge: bool, leaves_ring: bool = False
+    connections: Connections,
+    entries: Sequence[str],
+    *,
+    purge: bool,
+    leaves_ring: bool = False,
+    kills: KillReport | None = None,
 ) -> None:
-    """Stop the locked hosts at the same time. A failure is recorded in `connections`."""
+    """Stop the locked hosts at the same time. A failure is recorded in `connections`.
+
+    `kills` is the report of a command that has already stopped some services.
+    """
+    report = kills or KillReport()
 
     def stop(entry: str) -> None:
         host = connections.open_agent(entry)
+        host.call(StopHost())
+        report.add_host(host)  # A purge deletes the journal.
         if not purge:
-            host.call(StopHost())
             if leaves_ring:
                 host.ssh.run(ERASE_RING_KEYS_SCRIPT)
             host.say("stopped")

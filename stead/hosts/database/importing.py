@@ -56,6 +56,7 @@ def require_current_hosts(application: Application) -> None:
 def replace_database(database: Database, application: Application, file: BinaryIO) -> str:
     """Import a dump while the hosts are locked, and return the name of the former database."""
     require_current_hosts(application)
+    running_jobs.finish(application.job_scope)
     host, service, bound = database.host, database.service, database.bound
     dump = iter(partial(file.read, CHUNK_SIZE), b"")
     host.say("uploading the dump")
@@ -67,7 +68,7 @@ def replace_database(database: Database, application: Application, file: BinaryI
     if omitted:
         say(f"omitted from the dump: {', '.join(omitted)}")
     former = f"before_import_{datetime.fromtimestamp(clock.wall(), UTC):%Y%m%d_%H%M%S}"
-    running_jobs.finish(application.job_scope)
+    running_jobs.finish(application.job_scope)  # Another run may have begun during the upload.
     if bound is None:
         host.call(HoldBackups(service))
     active = application.list_active()

@@ -13,6 +13,7 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
+from stead.hosts import running_jobs
 from stead.hosts.backups import choice, restore_time
 from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
 from stead.hosts.backups.backup_location import BackupPlace
@@ -282,6 +283,7 @@ def download_repository(hosts: Hosts, state: BackupState, destination: Path) -> 
     is_flag=True,
     help="Continue even if some of the data, such as an index, cannot be restored.",
 )
+@running_jobs.wait_option
 @env_option
 @yes_option
 @json_option
@@ -290,6 +292,7 @@ def restore(
     hosts: tuple[str, ...],
     copy: Path | None,
     key: str | None,
+    wait_s: float,
     environment: str,
     *,
     at: str | None,
@@ -348,6 +351,7 @@ def restore(
     )
     request = Request(
         command_name="restore",
+        job_wait_s=wait_s,
         assume_yes=yes,
         force=force,
         may_abandon_data=True,

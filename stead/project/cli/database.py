@@ -8,6 +8,7 @@ from typing import BinaryIO
 
 import click
 
+from stead.hosts import running_jobs
 from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
 from stead.hosts.host import map_concurrently
@@ -104,10 +105,13 @@ def dump(file: str, server: str | None, environment: str, *, force: bool) -> Non
     synonyms="load",
 )
 @access.source_file_argument
+@running_jobs.wait_option
 @env_option
 @yes_option
 @json_option
-def import_dump(file: BinaryIO, environment: str, *, yes: bool, as_json: bool) -> None:
+def import_dump(
+    file: BinaryIO, wait_s: float, environment: str, *, yes: bool, as_json: bool
+) -> None:
     """Load FILE into a new database, and restart the application with that database.
 
     FILE holds SQL or an archive of pg_dump, and may be compressed with gzip. The application
@@ -127,6 +131,7 @@ def import_dump(file: BinaryIO, environment: str, *, yes: bool, as_json: bool) -
         map_concurrently(hosts.configured, Host.refresh_services)
         choose_server(hosts, kind)  # Another command may have held the lock.
         database = database._replace(host=hosts.data_host)
+        hosts.job_wait_s = wait_s
         former = importing.replace_database(database, job_scopes.select_application(hosts), file)
         importing.show_result(former, shell_command, as_json=as_json)
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
+from stead.hosts.killed_processes import KillReport
 from stead.hosts.login import Login
 from stead.hosts.logs import (
     log_options,
@@ -36,7 +37,6 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
-from steadlib.limits import JOB_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
@@ -148,7 +148,7 @@ def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: 
 @env_option
 @yes_option
 @json_option
-def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) -> None:
+def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
     """Stop the application, its databases and its backups on all hosts.
 
     They stay stopped after a reboot. Data and secrets are kept for the next `stead up`. This is
@@ -156,26 +156,27 @@ def down(wait_s: float | None, environment: str, *, yes: bool, as_json: bool) ->
     """
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
         hosts.refuse_if_in_fleet()  # Do not ask first.
-        project = hosts.project
+        project, hosts.job_wait_s = hosts.project, wait_s
         jobs = job_scopes.select_project(hosts)
-        wait_s = JOB_WAIT_S if wait_s is None else wait_s
         stop = f"stop {project.service} on {', '.join(host.label for host in hosts.configured)}"
-        confirm_plan([*running_jobs.plan(jobs, wait_s), stop], yes=yes)
+        confirm_plan([*running_jobs.plan(jobs), stop], yes=yes)
         hosts.lock("down")
         operators.require_key(hosts)  # Without it, the user could not start the project again.
         map_concurrently(hosts.configured, Host.refresh_services)
         show_equivalent_command(["svc", "unload", project.service], "each host")
         stopped = [host.label for host in hosts.running]
+        running_jobs.finish(jobs)
         states.record_state(hosts, command="")
-        running_jobs.finish(jobs, wait_s)
+        kills = KillReport()
         application.unload(hosts)  # Stop the application before the databases that it uses.
         for host in hosts.configured:
             for name in select_project_services(project.service, host.services):
                 if name != project.service:
                     host.send(StopService(name=name))
+            kills.add_host(host)
         hosts.require_all_connected(f"{project.service} may still be running on that host")
         show_outcome(
-            {"stopped": stopped},
+            {"stopped": stopped, "killed": kills.lines},
             f"{project.service} is stopped; to start it again: {project.format_command('up')}",
             as_json=as_json,
         )

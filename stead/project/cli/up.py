@@ -7,6 +7,7 @@ import os
 import click
 
 from hart.ident import Ident
+from stead.hosts import running_jobs
 from stead.hosts.build import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
@@ -92,10 +93,12 @@ from steadlib.errors import UsageError
     is_flag=True,
     help="Allow removing the host that stores the data, and continue without that data.",
 )
+@running_jobs.wait_option
 @yes_option
 @json_option
 def up(
     environment: str,
+    wait_s: float,
     *,
     image: str,
     native: bool,
@@ -136,6 +139,7 @@ def up(
     request = Request(
         plan_choice=PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox),
         should_refresh=refresh,
+        job_wait_s=wait_s,
         assume_yes=yes,
         force=force,
         may_abandon_data=leave_data,
@@ -153,11 +157,18 @@ force_settings_option = click.option(
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="USER@HOST...")
 @force_settings_option
+@running_jobs.wait_option
 @env_option
 @yes_option
 @json_option
 def add_host(
-    hosts: tuple[str, ...], environment: str, *, force: bool, yes: bool, as_json: bool
+    hosts: tuple[str, ...],
+    wait_s: float,
+    environment: str,
+    *,
+    force: bool,
+    yes: bool,
+    as_json: bool,
 ) -> None:
     """Set up additional hosts and deploy the current release to them, without a new build.
 
@@ -173,6 +184,7 @@ def add_host(
             checkout,
             Request(
                 command_name="host add",
+                job_wait_s=wait_s,
                 hosts_to_add=[Login.parse(host).label for host in hosts],
                 should_build=False,
                 force=force,
@@ -203,11 +215,13 @@ def add_host(
     help="Also delete the project's files on the host, and Stead itself if nothing else uses it.",
 )
 @force_settings_option
+@running_jobs.wait_option
 @env_option
 @yes_option
 @json_option
 def remove_host(
     hosts: tuple[str, ...],
+    wait_s: float,
     environment: str,
     *,
     forget: bool,
@@ -241,6 +255,7 @@ def remove_host(
         )
     request = Request(
         command_name="host remove",
+        job_wait_s=wait_s,
         checks_protection=False,
         should_build=False,
         force=force,

@@ -109,7 +109,7 @@ def stop(hosts: Hosts, host: Host) -> None:
 
 def plan_interruptions(hosts: Hosts, host: Host) -> list[str]:
     """Name a returned host's running jobs. They use outdated data, so nothing waits for them."""
-    return running_jobs.plan(job_scopes.select_project(hosts, [host]), wait_s=0)
+    return running_jobs.plan(job_scopes.select_outdated(hosts, [host]))
 
 
 def describe_return(host: Host) -> str:

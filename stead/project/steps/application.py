@@ -420,13 +420,15 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
             host.has_started_application = True
         host.send(replace(request, force=True, wait_s=wait_s))
 
+    if has_other_isolation:  # Jobs stop when their files get another owner.
+        running_jobs.finish(job_scopes.select_project(hosts))
     # Record both sets of options, so that the next command can finish an interrupted change.
     hosts.update_record(options=tuple(dict.fromkeys((*old_options, *new_options))), changing=True)
     changed: list[tuple[Host, ServiceSpec, ServiceSpec]] = []
     try:
         for host in hosts.running:
-            if has_other_isolation:  # Jobs stop when their files get another owner.
-                running_jobs.finish({host: [service]})
+            if has_other_isolation:  # Another run may have begun in the meantime.
+                running_jobs.finish(running_jobs.Scope({host: [service]}, hosts.job_wait_s))
             if (current := host.read_specs().get(service)) is None:
                 raise FormatError(
                     f"the spec of {service} on {host.label}",

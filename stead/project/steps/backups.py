@@ -143,7 +143,7 @@ def schedule_backups(hosts: Hosts) -> None:
         for other in hosts.configured
         if job in other.services and (other is not host or cron == BACKUPS_DISABLED)
     ]
-    map_concurrently(hosts_to_unload, lambda other: unload_job(other, job))
+    map_concurrently(hosts_to_unload, lambda other: unload_job(other, job, hosts.job_wait_s))
     if cron == BACKUPS_DISABLED:
         # Clear the schedule, or the hosts would report the job as missing.
         if hosts.project_record.backup_at:
@@ -220,8 +220,8 @@ def get_backup_warning(hosts: Hosts, state: BackupState, now_s: float) -> str:
     return state.get_warning(Schedule(cron=CRON_SHORTCUTS.get(cron.strip(), cron)), now_s)
 
 
-def unload_job(host: Host, job: str) -> None:
-    running_jobs.finish({host: [job]})
+def unload_job(host: Host, job: str, wait_s: float) -> None:
+    running_jobs.finish(running_jobs.Scope({host: [job]}, wait_s))
     host.send(UnloadService(name=job))
 
 

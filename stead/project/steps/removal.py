@@ -224,7 +224,6 @@ def stop_returned_hosts(hosts: Hosts) -> None:
     """
     for host in hosts.leaving:
         if hosts.project_record.hosts[host.id].departed:
-            running_jobs.finish(job_scopes.select_project(hosts, [host]), wait_s=0)
             for name in select_project_services(hosts.project.service, host.services):
                 host.send(UnloadService(name=name))
             host.refresh_services()

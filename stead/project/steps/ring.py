@@ -65,7 +65,8 @@ def form_ring(hosts: Hosts, *, yes: bool) -> None:
     for host in keyless_hosts:
         with suppress(UnavailableError):  # The host may not be running a supervisor yet.
             host.refresh_services()
-    jobs = {host: list(host.services) for host in keyless_hosts}
+    services = {host: list(host.services) for host in keyless_hosts}
+    jobs = running_jobs.Scope(services, hosts.job_wait_s)
     confirm_plan(
         [
             f"{host.label}: restart {', '.join(host.services)} to join the ring"

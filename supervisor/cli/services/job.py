@@ -1,4 +1,4 @@
-"""The `stead svc run-once` command, which runs a job and exits with the job's exit code."""
+"""The commands that run a job once, and that interrupt a running job."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_error, show_json
+from steadlib.cli.console import say, show_error, show_json, show_outcome
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import SteadError, UnavailableError
@@ -23,7 +23,7 @@ from supervisor.cli.load_options import read_load_options
 from supervisor.cli.options import choose_root, seconds_option, send
 from supervisor.cli.services.logs import LogPrinter
 from supervisor.model.messages.logs import GetLogs, LogQuery
-from supervisor.model.messages.service import RunOnce, RunResult
+from supervisor.model.messages.service import RunOnce, RunResult, StopJob
 from supervisor.model.settings import Settings
 from supervisor.service.logs.query import LogReader, find_logs
 
@@ -131,6 +131,28 @@ def run_once(
         logs_hint = "" if was_shown else f"; its output: {logs_command}"
         say(f"{label}: {result.outcome}: {result.because}{logs_hint}")
     sys.exit(result.exit_code)
+
+
+@declare.command(
+    "svc stop-job", "Interrupt a service's running jobs", scope="host", synonyms="cancel abort"
+)
+@click.argument("name", metavar="SERVICE")
+@click.option(
+    "--process", default="", metavar="PROCESS", help="Interrupt only this job [default: all]."
+)
+@root_option
+@json_option
+def stop_job(name: str, process: str, root: str | None, *, as_json: bool) -> None:
+    """Stop the current run of a job that hangs. The service and the job's schedule continue.
+
+    An interrupted run is not repeated, and the status reports it until the job has run again.
+
+    Example:  stead --on web1 svc stop-job invoices --process nightly
+    """
+    service = parse_service_name(name)[0]
+    stopped = send(root, StopJob(name=service, process=process))
+    outcome = f"interrupted {', '.join(stopped)}" if stopped else "no such job is running"
+    show_outcome({"service": service, "stopped": stopped}, outcome, as_json=as_json)
 
 
 def show_output(root: str | None, result: RunResult) -> bool:

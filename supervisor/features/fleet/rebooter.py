@@ -35,6 +35,7 @@ from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.service.instance import Service
+from supervisor.service.jobs.running import find_client_job
 
 CHECK_INTERVAL_S: Final = 10.0
 COMMAND_TIMEOUT_S: Final = 60.0
@@ -153,7 +154,8 @@ class Rebooter(SymptomSource):
         reason = reboots.explain_wait(
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
-        reason = reason or self._describe_running_job(0.0) or self._describe_transfer()
+        reason = reason or self._describe_running_job(0.0) or self._describe_client_job()
+        reason = reason or self._describe_transfer()
         if reason:
             self._cancel_departure()
             return reason
@@ -172,6 +174,14 @@ class Rebooter(SymptomSource):
                 is_running = process.job is not None and machine.state is not ServiceState.DOWN
                 if is_running and clock.now() >= machine.state_since + longer_than_s:
                     return f"the job {process.name} is running"
+        return ""
+
+    def _describe_client_job(self) -> str:
+        """Name a job that would lose its server, such as a database's primary, in the reboot."""
+        for service in self._host.services.values():
+            is_irreplaceable = service.handover.is_leader or self._is_only_copy(service)
+            if is_irreplaceable and (client_job := find_client_job(service)):
+                return f"the job {client_job[0]}, which uses {service.name}, is running"
         return ""
 
     def _describe_transfer(self) -> str:

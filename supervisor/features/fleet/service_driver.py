@@ -19,11 +19,9 @@ from typing import Final, assert_never
 from msgspec.structs import replace
 
 from steadlib.errors import SteadError
-from steadlib.limits import JOB_WAIT_S
 from supervisor.api.commands.services.svc import load_admitted
 from supervisor.api.commands.services.svc_wait import StartWatch
 from supervisor.api.host import Host
-from supervisor.base import clock
 from supervisor.base.control.client import ignore
 from supervisor.cluster.departure.driver import Departure, Obstacle
 from supervisor.cluster.departure.rules import Absence
@@ -50,12 +48,24 @@ from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.withdrawal import Withdrawal
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
-from supervisor.model.lifecycle.events import ServiceState
 from supervisor.ring.permits import lacks_permit
 from supervisor.service.instance import Service
+from supervisor.service.jobs.running import (
+    JobHold,
+    find_client_job,
+    format_stop_command,
+    list_running_jobs,
+)
 from supervisor.service.manager import reconcile_all
 
 LOST_ROLE_REASON: Final = "the service is leaving this host"
+
+
+def _build_job_wait(job: str, member_id: str) -> FleetService:
+    """Return the status of a wait without a limit. Only the command that watches it has one."""
+    command = format_stop_command(job, member_id[:8])
+    advice = f"the host continues when the job has finished; to interrupt the job: {command}"
+    return build_status(Convergence.PENDING, f"waiting for the job {job} to finish", advice)
 
 
 class ServiceDriver:
@@ -67,7 +77,6 @@ class ServiceDriver:
         self._withdrawal: Withdrawal | None = None
         self._departure: Departure | None = None
         self._was_awaiting_step = False
-        self._awaits_jobs_since: float | None = None
 
     @property
     def _managed(self) -> Managed | None:
@@ -111,8 +120,9 @@ class ServiceDriver:
         if self._departure is not None and except_for is not Action.UNLOAD:
             self._departure.cancel()
             self._departure = None
-        if except_for not in (Action.UNLOAD, Action.GIVE_WAY):
-            self._awaits_jobs_since = None
+        service = self._host.services.get(self._name)
+        if service is not None and except_for not in (Action.UNLOAD, Action.GIVE_WAY):
+            service.set_job_hold(JobHold.LEAVING, is_held=False)
 
     def _check_data(self, service: Service) -> FleetService | None:
         """Return the status of a service whose data needs a decision or a migration."""
@@ -290,13 +300,17 @@ class ServiceDriver:
             self._withdrawal = self._withdrawal or Withdrawal(service)
             if not self._withdrawal.is_complete(view.declaration.services, is_moving=is_moving):
                 return None
+            is_irreplaceable = service.handover.is_leader or not is_moving
+            if is_irreplaceable and (client_job := find_client_job(service)):
+                return _build_job_wait(*client_job)
         return self._remove_spec()
 
     def _remove_spec(self) -> FleetService:
         """Unload the service as soon as its running jobs have finished."""
         service, managed = self._host.services.get(self._name), self._managed
-        if service is not None and (job := self._find_awaited_job(service)):
-            return build_pending(f"waiting for the job {job} to finish")
+        if service is not None and (jobs := list_running_jobs(service)):
+            service.set_job_hold(JobHold.LEAVING, is_held=True)
+            return _build_job_wait(jobs[0], self._host.sys.member_id)
         if service is not None and managed is not None:
             released = service.records.current.released
             self._memory.save_service(self._name, replace(managed, released=released))
@@ -304,15 +318,6 @@ class ServiceDriver:
         self._host.specs.remove(self._name)
         reconcile_all(self._host)
         return build_pending("unloading")
-
-    def _find_awaited_job(self, service: Service) -> str:
-        """Return the name of a job that is running, unless it has had its time."""
-        if self._awaits_jobs_since is None:
-            self._awaits_jobs_since = clock.now()
-        if clock.now() >= self._awaits_jobs_since + JOB_WAIT_S:
-            return ""
-        jobs = (item for item in (service, *service.processes.values()) if item.job is not None)
-        return next((job.name for job in jobs if job.machine.state is ServiceState.RUNNING), "")
 
     def _advance_departure(self, view: FleetView, service: Service) -> Obstacle | None:
         if lacks_permit(self._host.ring, str(service.spec.service_group)):

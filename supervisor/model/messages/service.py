@@ -222,6 +222,14 @@ class RunOnce(Request[RunResult], tag="run once"):
     timeout_s: Duration = 0  # Zero means no limit.
 
 
+class StopJob(Request[list[str]], tag="stop job"):
+    """Interrupt a service's running jobs, or only that of `process`, and return their names."""
+
+    required_role = OperatorRole.OPERATE
+    name: str
+    process: str = ""
+
+
 class Need(Struct, kw_only=True):
     """A service, such as a database, that an application needs but is not yet bound to."""
 

@@ -17,7 +17,7 @@ TOKEN_COMMANDS: Final = frozenset({"deploy pause", "deploy abort", "deploy rollb
 # The commands that affect only one loaded service, with the field that names it.
 SERVICE_FIELDS: Final = {
     **dict.fromkeys(("start", "stop", "restart", "unload", "status", "logs", "journal"), "name"),
-    **dict.fromkeys(("verify", "verify checks"), "name"),
+    **dict.fromkeys(("verify", "verify checks", "stop job"), "name"),
     "run once": "ident",
 }
 

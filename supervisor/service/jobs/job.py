@@ -30,6 +30,7 @@ from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import JobHistory, Run
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.jobs.job_scheduler import Scheduler
+from supervisor.service.jobs.running import JobHold
 from supervisor.service.run import hook_runner
 
 if TYPE_CHECKING:
@@ -148,6 +149,10 @@ class Job:
         self._scheduler.wake()
         self._host.sync.service_changed(immediately=False)
 
+    def on_holds_changed(self) -> None:
+        self._scheduler.wake()
+        self._host.sync.service_changed(immediately=False)
+
     def on_unloaded(self) -> None:
         """Clean up after the job is unloaded, but keep its run history."""
         self.stop_scheduler()
@@ -196,6 +201,8 @@ class Job:
         """The job's status as published to other hosts, or None if it is stopped or unloaded."""
         service, spec = self._service, self._service.spec
         if not spec.should_run or service.is_unloading:
+            return None
+        if JobHold.LEAVING in service.job_holds and self.history.active_run is None:
             return None
         schedule = str(spec.schedule) if spec.schedule is not None else "once"
         last_run = self.history.last_finished_run

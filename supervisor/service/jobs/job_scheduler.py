@@ -108,6 +108,7 @@ class Scheduler:
             schedule is None
             or not service.spec.should_run
             or service.is_unloading
+            or service.job_holds
             or self._host.shutdown_reason
             or not self._job.is_recovered
         ):

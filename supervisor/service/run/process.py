@@ -75,7 +75,7 @@ def report_kill(host: HostPort, name: str, event: Exited) -> None:
     if not event.was_caused_by(CauseCode.STOP_TIMED_OUT):
         return
     text = f"{name} was killed: {event.cause}"
-    host.journal.write("service", name, text, level="warning")
+    host.journal.write("service", name, text, level="warning", cause=CauseCode.STOP_TIMED_OUT)
     service = host.services.get(name.partition(".")[0])
     group = str(service.spec.service_group) if service is not None else ""
     host.local_timeline.record(

@@ -31,6 +31,7 @@ from supervisor.model.template_rendering.release import (
     prepare_extra_process,
 )
 from supervisor.service.instance import Service
+from supervisor.service.jobs.running import JobHold
 from supervisor.service.preparation import Preparation
 from supervisor.service.published_state import PublishedState
 
@@ -80,6 +81,10 @@ class ExtraProcess(Service):
             self.start_log,
         )
         self._requested_step = ProcessStep.STOP  # The last requested step, ignoring KEEP.
+
+    @property
+    def job_holds(self) -> frozenset[JobHold]:
+        return self.service.job_holds
 
     def apply_step(self, step: ProcessStep, reason: str) -> None:
         """Start, stop or restart the process as `step` requires."""

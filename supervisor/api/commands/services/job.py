@@ -1,4 +1,4 @@
-"""Handle `svc run-once`, which runs a job and returns its result.
+"""Handle `svc run-once`, which runs a job and returns its result, and `svc stop-job`.
 
 - The caller chooses the run ID. Repeating the request after a supervisor crash finds the same run
   and never starts a second one.
@@ -16,21 +16,29 @@ from typing import Final
 from msgspec import structs
 
 from hart.runtime.processes import get_process_name
-from steadlib.errors import ConflictError, FormatError, NotFoundError, UsageError
+from steadlib.errors import ConflictError, FormatError, NotFoundError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
+from supervisor.api.commands.services.svc_lookup import build_unknown_service_error
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import Run, check_arguments, exit_code
-from supervisor.model.messages.service import LoadOptions, LoadService, RunOnce, RunResult
+from supervisor.model.messages.service import (
+    LoadOptions,
+    LoadService,
+    RunOnce,
+    RunResult,
+    StopJob,
+)
 from supervisor.model.spec.spec import validate_service_name
 from supervisor.service.instance import Service
 from supervisor.service.jobs import job
 from supervisor.service.jobs.job import Job
+from supervisor.service.jobs.running import list_running_jobs
 from supervisor.service.manager import reconcile_all, refuse_while_stopping
 from supervisor.service.status import build_run_row
 
@@ -109,13 +117,7 @@ def is_other_finished_job(service: Service, run_id: str) -> bool:
     return service.job.is_finished and service.job.history.run(run_id) is None
 
 
-async def run_process(
-    host: Host, request: RunOnce, name: str, process_name: str, run: Run, say: ProgressCallback
-) -> RunResult:
-    """Run a job that is one of a service's processes, as `run_once` does."""
-    service = host.services.get(name)
-    if service is None:
-        raise NotFoundError(f"service {name}", "is not loaded", next="stead svc status")
+def require_job_process(service: Service, process_name: str) -> Service:
     job_process = service.processes.get(process_name)
     if job_process is None or job_process.job is None:
         jobs = [
@@ -126,7 +128,46 @@ async def run_process(
         cause = f"has no job {process_name}"
         if jobs:
             cause += f"; available jobs: {', '.join(jobs)}"
-        raise NotFoundError(f"service {name}", cause, next="stead svc status")
+        raise NotFoundError(f"service {service.name}", cause, next="stead svc status")
+    return job_process
+
+
+@handler()
+async def stop_job(host: Host, request: StopJob, _: ProgressCallback) -> list[str]:
+    service = host.services.get(request.name)
+    if service is None:
+        raise build_unknown_service_error(host, request.name)
+    candidates = [service, *service.processes.values()]
+    if request.process:
+        candidates = [require_job_process(service, request.process)]
+    running = list_running_jobs(service)
+    stopped = [item for item in candidates if item.name in running]
+    for process in stopped:
+        process.send(Event.WANTED_DOWN, "an operator has stopped the run")
+
+    def have_ended() -> bool:
+        stopping = (ServiceState.DRAINING, ServiceState.STOPPING)
+        return all(item.is_idle and item.machine.state not in stopping for item in stopped)
+
+    await host.changed.wait_until(have_ended, COMMAND_WAIT_S)
+    if not have_ended():
+        raise UnavailableError(
+            f"a job of {service.name}",
+            f"has not stopped after {COMMAND_WAIT_S:g} s; the stop continues",
+            next=f"stead svc status {service.name}",
+        )
+    return [process.name for process in stopped]
+
+
+async def run_process(
+    host: Host, request: RunOnce, name: str, process_name: str, run: Run, say: ProgressCallback
+) -> RunResult:
+    """Run a job that is one of a service's processes, as `run_once` does."""
+    service = host.services.get(name)
+    if service is None:
+        raise NotFoundError(f"service {name}", "is not loaded", next="stead svc status")
+    job_process = require_job_process(service, process_name)
+    assert job_process.job is not None
     if job_process.job.history.run(run.id) is None:
         refuse_while_stopping(host)
         job_process.job.request_run(run.id, run.args)

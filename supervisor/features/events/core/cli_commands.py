@@ -32,7 +32,9 @@ READ_ONLY_COMMANDS: Final = frozenset(
 RECORDED_IN_DOCUMENTS: Final = frozenset(
     {"deploy start", "config apply", "config revert", "fleet publish"}
 )
-SERVICE_COMMANDS: Final = frozenset({"load", "unload", "start", "stop", "restart", "run once"})
+SERVICE_COMMANDS: Final = frozenset(
+    {"load", "unload", "start", "stop", "restart", "run once", "stop job"}
+)
 # The CLI command for each request whose name differs from it.
 CLI_NAMES: Final = {
     **{name: f"svc {name.replace(' ', '-')}" for name in SERVICE_COMMANDS},

@@ -102,6 +102,23 @@ class Migration(StrEnum):
     FAILED = "failed"
 
 
+class PauseRequest(Struct, frozen=True, kw_only=True):
+    """A server's request that `clients` start no jobs, and that those in `stopped` stop."""
+
+    token: Text
+    clients: tuple[str, ...]
+    stopped: tuple[str, ...] = ()
+
+
+class PauseReply(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A client's state, after it has seen the requests with these tokens. `job` is running."""
+
+    tokens: tuple[str, ...] = ()
+    job: Text = ""
+    runs_release_hook: bool = False
+    is_stopped: bool = False
+
+
 class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One host's fact about one service.
 
@@ -122,6 +139,8 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     offer_problem: str = ""
     backup: BackupReport | None = None
     migration: Migration = Migration.NONE
+    pause_request: PauseRequest | None = None
+    pause_reply: PauseReply | None = None
 
     def has_data_of(self, generation: Generation) -> bool:
         """Return whether the host holds a generation, or only has yet to switch to it."""

@@ -28,6 +28,7 @@ from supervisor.features.fleet.data.messages import (
     RestoreService,
 )
 from supervisor.features.fleet.data.migrations import list_migrations
+from supervisor.features.fleet.data.pause import list_paused_clients
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import run_task
 from supervisor.model.backups.tasks import (
@@ -92,7 +93,7 @@ async def restore(host: Host, request: RestoreService, say: ProgressCallback) ->
         allows_differences=request.allows_differences,
         dry_run=request.dry_run,
     )
-    point = await keeper.find(name).restore(wish, say)
+    point = await keeper.find(name).restore(wish, request.job_wait_s, say)
     if not request.dry_run:
         host.journal.write("service", name, "restore requested", by=format_author(host, request))
         keeper.step()
@@ -122,6 +123,10 @@ def observe_restore(host: Host, name: str) -> ChangeOutcome:
     if view.own_id not in holders or (must_serve and service and not service.serving):
         waiting.add(host.sys.hostname)
     if not waiting:
+        paused = list_paused_clients(view)
+        if paused and migration.state is ChangeState.APPLIED:
+            reason = f"has been restored, and is waiting for {summarize_names(paused)} to start"
+            return ChangeOutcome(ChangeState.PENDING, subject, reason, "stead fleet status")
         return migration
     reason = f"is starting with the restored data on {summarize_names(sorted(waiting))}"
     return ChangeOutcome(ChangeState.PENDING, subject, reason, "stead fleet status")

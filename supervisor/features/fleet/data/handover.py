@@ -4,7 +4,7 @@ The *target* publishes a request, and this host responds with a series of *offer
 that the target fetches, verifies and then confirms as *staged*.
 
 1. The first copies are taken while the service runs, so that the last one has few changes.
-2. The service is stopped, and the last copy is offered.
+2. The service's clients are paused (see pause.py). It is stopped, and the last copy is offered.
 3. Once the target has confirmed that, this host begins a new *generation* of the data. That makes
    the target switch to its copy, and outdates the data here, which stays on disk.
 
@@ -20,14 +20,17 @@ from collections.abc import Callable
 from typing import Final
 
 from steadlib.errors import UnavailableError
+from steadlib.limits import JOB_WAIT_S
 from supervisor.api.host import Host
 from supervisor.base import clock
+from supervisor.base.control.client import ignore
 from supervisor.features.fleet.core.data_reports import (
     CopyOffer,
     DataReport,
     Generation,
     choose_next_number,
 )
+from supervisor.features.fleet.data.pause import ClientPause
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import Target
 from supervisor.features.fleet.data.worker import run_task
@@ -59,7 +62,7 @@ class Handover:
         self.offer: CopyOffer | None = None
         self.is_paused = False
 
-    async def run(self, own_ip: str) -> None:
+    async def run(self, own_ip: str, client_pause: ClientPause) -> None:
         started_at = clock.now()
         first = await self._take_copy(is_first=True)
         task = ServeCopies(
@@ -75,7 +78,8 @@ class Handover:
             duration_s = clock.now() - started_at
             if duration_s > QUICK_COPY_S:
                 await self._send(await self._take_copy(), task, server)
-            await self._finish(task, server, duration_s + PAUSE_MARGIN_S)
+            async with client_pause.hold(JOB_WAIT_S, ignore):
+                await self._finish(task, server, duration_s + PAUSE_MARGIN_S)
         finally:
             self.offer, self.is_paused = None, False
             self._wake()

@@ -1,5 +1,6 @@
 """The requests that back up and restore a fleet's service. Each goes to a host that runs it."""
 
+from steadlib.limits import JOB_WAIT_S
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.model.backups.tasks import Catalog, Location, NewestBackup, RestorePoint
@@ -27,6 +28,7 @@ class RestoreService(Request[RestorePoint], tag="data restore", kw_only=True):
     allows_differences: bool = False
     dry_run: bool = False
     wait_s: Duration = 0
+    job_wait_s: Duration = JOB_WAIT_S  # With 0, the service stops under its running clients.
 
 
 class AcceptData(Request[str], tag="data accept", kw_only=True):

@@ -32,7 +32,7 @@ def list_migrations(view: RingView) -> Iterator[tuple[str, str, Migration]]:
     # A client has no permit for the server's group, and can at most delay the result.
     server_reports = view.records.read_reports(view.name) | view.read_all_reports(view.name)
     for name in (view.name, *view.declaration.list_clients(view.name)):
-        client = RingView(view.host, view.records, view.declaration, name)
+        client = view.view_other(name)
         reports = client.read_all_reports(name)
         for member_id, server_report in server_reports.items():
             if not (client.is_assigned(member_id) and view.is_reachable(member_id)):
@@ -50,7 +50,7 @@ def _list_replaced_servers(view: RingView, service: Service) -> Iterator[tuple[R
         name = bind.group.partition(".")[0]
         if name == view.name or view.declaration.find_service(bind.group) is None:
             continue
-        server = RingView(view.host, view.records, view.declaration, name)
+        server = view.view_other(name)
         known = server.known
         if known is not None and known.is_replacement and known.number > migrated.get(name, 0):
             yield server, known.number

@@ -46,6 +46,10 @@ class RingView:
         self.settings = declaration.data.get(name, DeclaredData())
         self.own_id = host.sys.member_id
 
+    def view_other(self, name: str) -> RingView:
+        """Return the view of another service at the same moment."""
+        return RingView(self.host, self.records, self.declaration, name)
+
     @cached_property
     def group(self) -> str:
         service = self.host.services.get(self.name.partition(".")[0])

@@ -3,8 +3,9 @@
 core/data_states.py returns a *verdict*, and this module carries it out:
 
 - Data is *staged* beside the data directory, from a backup or from another host.
-- It then becomes the latest *generation*, which is one write to a host's disk. Before that write, a
-  failure has changed nothing. After it, every host completes its part by itself.
+- The service's clients are paused. The data then becomes the latest *generation*, which is one
+  write to a host's disk. Before that write, a failure has changed nothing. After it, every host
+  completes its part by itself.
 - The host stops the service, and *switches* to the staged data. The replaced data is kept.
 """
 
@@ -47,6 +48,7 @@ from supervisor.features.fleet.data.handover import Handover
 from supervisor.features.fleet.data.migrations import Migrator
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.passing_files import PassingFiles
+from supervisor.features.fleet.data.pause import ClientPause, PausedClient
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
@@ -75,6 +77,8 @@ class ServiceData:
         self._service_name = name.partition(".")[0]
         self.backups = ServiceBackups(host, name, wake)
         self._migrator = Migrator()
+        self._client_pause = ClientPause(read_view, wake)
+        self._own_pause = PausedClient()
         self._transfer = Activity(host, self._service_name, wake, TRANSFER_RETRY_S)
         self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
         self._handover: Handover | None = None
@@ -116,6 +120,8 @@ class ServiceData:
             offer_problem=self._handing_over.problem,
             backup=self.backups.report,
             migration=self._migrator.status,
+            pause_request=self._client_pause.request,
+            pause_reply=self._own_pause.build_reply(self.service),
         )
 
     # --- Decisions
@@ -126,8 +132,9 @@ class ServiceData:
         self._wake()
         if self.service is not None:
             self._migrator.note_replacements(view, self.service)
+        self._own_pause.update(view, self.service)
         if (seen := self._observe(view, is_starting=True)) is None:
-            return None
+            return self._own_pause.obstacle
         obstacle = self._find_obstacle(view, seen)
         if obstacle is not None:
             return obstacle
@@ -140,6 +147,7 @@ class ServiceData:
         if view.known != local.known:
             view.records.save(self._name, known=view.known)
         self._step_handover(view)
+        self._own_pause.update(view, service)
         seen, due_at = self._observe(view), inf
         self._is_running_emptied = seen is not None and seen.is_running and is_emptied(seen)
         self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
@@ -150,8 +158,8 @@ class ServiceData:
         elif service is None or seen is None:
             self._transfer.cancel()
             self._request = None
-            if service is not None and service.preparation.data_obstacle is not None:
-                service.preparation.retry()
+            if service is not None:
+                due_at = self._enforce(service, self._own_pause.obstacle, is_empty=True)
         else:
             due_at = self._step_service(view, service, seen)
         # Without a situation, the service has either not been prepared, or needs no protection.
@@ -159,6 +167,8 @@ class ServiceData:
         backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at)
         migration_at = self._migrator.step(view, service)
+        if self._own_pause.is_active:
+            due_at = min(due_at, clock.now() + WAIT_POLL_S)
         return min(
             due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
         )
@@ -210,9 +220,10 @@ class ServiceData:
         problem = self._transfer.problem
         if seen.source is not None and (report := self._read_source_report(view)) is not None:
             problem = problem or report.offer_problem
-        return describe_obstacle(
+        obstacle = describe_obstacle(
             decide(seen), seen, problem, self._service_name, view.host.sys.hostname
         )
+        return obstacle or self._own_pause.obstacle
 
     def _adopt(self, view: RingView, seen: Situation) -> None:
         """Record that the data directory belongs to the latest generation from now on."""
@@ -235,24 +246,31 @@ class ServiceData:
         view.records.save(self._name, held=held, inode=inode, is_retired=False, **changes)
 
     def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:
-        obstacle, preparation = self._find_obstacle(view, seen), service.preparation
-        if preparation.data_obstacle not in (None, obstacle):
-            preparation.retry()
+        obstacle = self._find_obstacle(view, seen)
         if not self._is_restoring:
             self._carry_out(view, service, seen)
         self._is_compared = self._is_compared or seen.is_running
+        due_at = self._enforce(service, obstacle, is_empty=seen.is_empty)
+        if obstacle is None and (seen.is_running or service.spec.is_job):
+            self._note_data(view, service, seen)
+            return clock.now() + FILES_POLL_S
+        return due_at
+
+    def _enforce(self, service: Service, obstacle: DataObstacle | None, *, is_empty: bool) -> float:
+        """Stop the service while it has an obstacle, and return the time of the next step."""
+        if service.preparation.data_obstacle not in (None, obstacle):
+            service.preparation.retry()
         if obstacle is None:
-            if seen.is_running or service.spec.is_job:
-                self._note_data(view, service, seen)
-                return clock.now() + FILES_POLL_S
             return inf
         if self._is_stopped():
             return clock.now() + WAIT_POLL_S
-        is_starting = service.machine.state is ServiceState.WAITING and seen.is_empty
+        # A start that has met the obstacle is already stopping the remaining processes.
+        needs_no_restart = is_empty or service.preparation.data_obstacle is not None
+        is_starting = service.machine.state is ServiceState.WAITING and needs_no_restart
         if not is_starting and clock.now() >= self._stop_requested_at + STOP_AGAIN_S:
             self._stop_requested_at = clock.now()
             service.send(Event.RESTART, f"the service {obstacle.reason}")
-        return clock.now() + (WAIT_POLL_S if is_starting else POLL_S)
+        return clock.now() + (WAIT_POLL_S if is_starting and is_empty else POLL_S)
 
     def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
         prepared, _ = self._get_release()
@@ -395,7 +413,7 @@ class ServiceData:
         else:
             self._begin_restored_generation(point)
 
-    async def restore(self, wish: Stage, say: ProgressCallback) -> RestorePoint:
+    async def restore(self, wish: Stage, job_wait_s: float, say: ProgressCallback) -> RestorePoint:
         """Restore what an operator has chosen. The switch follows in the background."""
         view, service = self._read_view(), self.service
         seen = self._observe(view)
@@ -424,7 +442,8 @@ class ServiceData:
             if point is None:
                 raise NotFoundError(self._name, "has no backup", next="stead backup --list")
             if not wish.dry_run:
-                self._begin_restored_generation(point)
+                async with self._client_pause.hold(job_wait_s, say):
+                    self._begin_restored_generation(point)
             return point
         finally:
             self._is_restoring = False
@@ -522,4 +541,4 @@ class ServiceData:
             is_stopped=self._is_stopped,
             wake=self._wake,
         )
-        await self._handover.run(view.get_address())
+        await self._handover.run(view.get_address(), self._client_pause)

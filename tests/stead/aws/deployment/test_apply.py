@@ -302,7 +302,7 @@ def test_the_instances_are_deleted_only_after_a_running_job_has_finished(account
         if len(counts) > 3:
             job.outcome = JobOutcome.OK
 
-    host = Mock(overdue_runs=frozenset(), refresh_services=refresh_services)
+    host = Mock(refresh_services=refresh_services, call=lambda _: [])
     host.services = {"api": Mock(processes=(), runs=[job])}
     connections = Mock(usable=["i-1"], open_agent=lambda _: host)
     monkeypatch.setattr(hosts, "connect", lambda *_: nullcontext(connections))

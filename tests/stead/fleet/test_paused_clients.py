@@ -1,0 +1,158 @@
+"""A service's clients finish their work before a restore or a move stops it, and then return."""
+
+import pytest
+
+from steadlib.errors import UnavailableError
+from supervisor.model.lifecycle.job_outcome import JobOutcome
+from tests.support.sim.fleet import fleet_files, working_clients
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.data_worker import get_data_dir, list_data
+from tests.support.sim.fleet.fleet_files import apply
+from tests.support.sim.fleet.service import DEFAULTS
+from tests.support.sim.fleet.working_clients import (
+    PERIOD_S,
+    SERVICES,
+    WEB,
+    list_outcomes,
+    list_running,
+    render,
+    start_job,
+)
+
+pytestmark = pytest.mark.simulation
+fleet, environ, client = fleet_files.fleet, fleet_files.environ, working_clients.client
+RESTORE = ("fleet", "restore", "--service=db", "--yes")
+MOVED = {"h1": ["web", "db"], "h2": []}
+
+
+def restore(fleet, *options, code=0):
+    result = fleet.hosts[0].stead(*RESTORE, *options)
+    assert result.returncode == code, result.stderr
+
+
+def move(fleet, *, code=0):
+    apply(fleet, render(MOVED), "--yes", code=code)
+
+
+def rename(fleet):
+    web = SERVICES["web"] | {"binds": ["db:store.default"]}
+    store = SERVICES["db"] | {"data-from": "db"}
+    apply(fleet, render(services={"web": web, "store": store}), "--yes")
+
+
+def watch_cut_work(fleet, client):
+    """Return a set that gets each process of web that runs while no database does."""
+    names = set()
+
+    def check():
+        if not any(host.process(name) for host in fleet.hosts for name in ("db", "store")):
+            names.update(
+                name for name in list_running(client) if name.startswith(("web", "report"))
+            )
+        fleet.world.after(0.1, check)
+
+    check()
+    return names
+
+
+def assert_working(fleet, client):
+    assert client.serves("web")
+    fleet.until("the worker runs", lambda: "web.worker" in list_running(client))
+    count = len(client.start_times("web.digest"))
+    fleet.wait(PERIOD_S + 10)
+    assert len(client.start_times("web.digest")) > count
+
+
+@pytest.mark.parametrize("change", [restore, move, pytest.param(rename, marks=pytest.mark.long)])
+def test_the_clients_finish_their_work_before_the_server_stops(fleet, client, change):
+    start_job(fleet, client, 100)
+    server, cut_work = fleet.hosts[1].process("db"), watch_cut_work(fleet, client)
+
+    change(fleet)
+
+    assert server.ended_at is not None
+    assert cut_work == set()
+    assert set(list_outcomes(client)) <= {JobOutcome.OK, JobOutcome.BEGUN}
+    assert_working(fleet, client)
+
+
+@pytest.mark.parametrize("change", [restore, pytest.param(move, marks=pytest.mark.long)])
+def test_a_job_that_hangs_fails_the_change_before_anything_stops(fleet, client, change):
+    start_job(fleet, client, None)
+    processes = client.process("web"), fleet.hosts[1].process("db")
+
+    change(fleet, code=UnavailableError.exit_code)
+
+    assert [process.ended_at for process in processes] == [None, None]
+    assert {"web.worker", "web.digest"} <= list_running(client)
+    run(client, "svc", "stop-job", "web")
+    fleet.wait(90)
+    change(fleet)
+    assert_working(fleet, client)
+
+
+@pytest.mark.long
+def test_a_host_that_has_two_servers_can_be_replaced_together_with_a_new_release(fleet, client):
+    fleet.publish("t/cache/1", {"default.toml": DEFAULTS.replace("8080", "6379")})
+    fleet.publish("t/web/3", WEB | {"BINDS_OPTIONAL": "db=port\ncache=port\n"})
+    web = SERVICES["web"] | {"ident": "t/web/3", "binds": ["db:db.default", "cache:cache.default"]}
+    services = SERVICES | {"web": web, "cache": {"ident": "t/cache", "roles": ["db"]}}
+    apply(fleet, render(services=services), "--yes")
+    (get_data_dir(fleet.hosts[1], "cache") / "1").touch()
+    fleet.wait(30)
+    fleet.publish("t/web/4", WEB | {"BINDS_OPTIONAL": "db=port\ncache=port\n"})
+    cut_work = watch_cut_work(fleet, client)
+
+    apply(fleet, render(MOVED, services | {"web": web | {"ident": "t/web/4"}}), "--yes")
+
+    assert (cut_work, list_data(client, "db"), list_data(client, "cache")) == (set(), {"1"}, {"1"})
+    assert_working(fleet, client)
+
+
+def test_a_job_without_data_waits_for_the_restore_and_runs_afterwards(fleet, client):
+    fleet.publish("t/report/1", {"hooks/run": "#!/bin/sh\nsleep 50\n"})
+    report = SERVICES["web"] | {"ident": "t/report", "disposable-data": True}
+    report["cron"] = "* * * * *"
+    apply(fleet, render(services=SERVICES | {"report": report}), "--yes")
+    fleet.until("the job starts", lambda: "report" in list_running(client))
+    cut_work = watch_cut_work(fleet, client)
+
+    restore(fleet)
+
+    assert cut_work == set()
+    fleet.until("the job starts again", lambda: "report" in list_running(client))
+
+
+def test_a_restore_without_a_wait_ignores_running_work(fleet, client):
+    start_job(fleet, client, None)
+    (get_data_dir(fleet.hosts[1], "db") / "2").touch()
+
+    restore(fleet, "--wait=0")
+
+    assert list_data(fleet.hosts[1], "db") == {"1"}
+
+
+def test_the_clients_return_if_the_restore_is_interrupted(fleet, client):
+    server = fleet.hosts[1]
+    (get_data_dir(server, "db") / "2").touch()
+    fleet.on_stop.append(lambda _: fleet.world.after(0, server.kill_supervisor))
+
+    assert client.stead(*RESTORE).returncode != 0
+
+    fleet.on_stop.pop()
+    fleet.wait(60)
+    assert list_data(server, "db") == {"1", "2"}
+    assert_working(fleet, client)
+
+
+def test_a_client_whose_host_does_not_respond_fails_the_restore(fleet, client, monkeypatch):
+    """A host with an older version of Stead ignores the request."""
+    monkeypatch.setattr(
+        "supervisor.features.fleet.data.pause.PausedClient._read_requests", lambda *_: {}
+    )
+    server = fleet.hosts[1].process("db")
+
+    restore(fleet, code=UnavailableError.exit_code)
+
+    assert server.ended_at is None
+    restore(fleet, "--wait=0")
