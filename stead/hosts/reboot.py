@@ -141,7 +141,7 @@ def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], wait_s: float) -> N
         except SteadError as error:
             error.data |= {"rebooted": list(order[:index]), "remaining": list(untouched)}
             resume = f"{hosts.reboot_command} {' '.join(untouched)}"
-            if error.error_code == ErrorCode.WORK_UNFINISHED:
+            if isinstance(error, running_jobs.JobsRunningError):
                 error.next = running_jobs.advise(resume)
             elif untouched:
                 error.next = f"{error.next}; then {resume}" if error.next else resume

@@ -30,6 +30,12 @@ wait_option = seconds_option(
 )
 
 
+class JobsRunningError(UnavailableError):
+    """Jobs have outlasted a command's wait."""
+
+    error_code = ErrorCode.WORK_UNFINISHED.value
+
+
 class JobHost(Protocol):
     """A host whose jobs can be watched. `HostConnection` describes the attributes."""
 
@@ -100,7 +106,7 @@ def advise(command: str = "the command again") -> str:
 
 
 def finish(scope: Scope) -> None:
-    """Wait until no job is running, or raise UnavailableError. A limit of 0 ignores the jobs."""
+    """Wait until no job is running, or raise JobsRunningError. A limit of 0 ignores the jobs."""
     if not scope.wait_s:
         return
     deadline, limit = time.monotonic() + scope.wait_s, describe_duration(scope.wait_s)
@@ -108,11 +114,10 @@ def finish(scope: Scope) -> None:
     while jobs := read_running(scope):
         if time.monotonic() >= deadline:
             verb = "is" if len(jobs) == 1 else "are"
-            raise UnavailableError(
+            raise JobsRunningError(
                 summarize_names([str(job) for job in jobs]),
                 f"{verb} still running after {limit}, so the command does not continue",
                 next=advise(),
-                error_code=ErrorCode.WORK_UNFINISHED,
                 jobs=[job._asdict() for job in jobs],
             )
         for job in sorted(set(jobs) - announced):

@@ -64,7 +64,7 @@ from stead.project.steps.build import preview_package
 from stead.project.steps.postgresql_releases import warn_about_mismatch
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, ErrorCode, NotFoundError, ServiceError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import JOB_WAIT_S
 from steadlib.spelling import did_you_mean
@@ -253,9 +253,8 @@ def set_up_if_new(checkout: ProjectDirectory, request: Request) -> bool:
     with build_and_lock(checkout, request) as (context, working_tree):
         try:
             join_ring(context, working_tree)
-        except UnavailableError as error:
-            if error.error_code == ErrorCode.WORK_UNFINISHED:  # This command has no `--wait`.
-                error.next = running_jobs.advise(checkout.project.format_command("up"))
+        except running_jobs.JobsRunningError as error:  # This command has no `--wait`.
+            error.next = running_jobs.advise(checkout.project.format_command("up"))
             raise
         removal.save_last_hosts(context.hosts)
     return True
@@ -431,7 +430,7 @@ def run_deployment(context: RunContext, deployment: Deployment) -> Deployment:
         deployment = record_start(hosts, deployment)
         start_release(context, deployment, package)
         warn_about_mismatch(hosts, package)
-    except (ServiceError, protection.UnenforceableError) as error:
+    except (ServiceError, protection.UnenforceableError, running_jobs.JobsRunningError) as error:
         if isinstance(error, ServiceError):
             states.record_failure(hosts, request.command_name, deployment)
         if not any(
@@ -532,7 +531,7 @@ def confirm_and_save_changes(context: RunContext) -> None:
     notes += running_jobs.plan(job_scopes.select_outdated(hosts, returned))
     unprepared = protection.find_unprepared_hosts(hosts) if request.checks_protection else []
     confirm_plan(plan, yes=request.assume_yes, notes=protection.plan_installs(unprepared) + notes)
-    running_jobs.finish(jobs)  # Each step waits again, but by then, others may have been done.
+    running_jobs.finish(jobs)  # The steps wait again, but could only refuse halfway.
     if request.checks_protection:
         protection.prepare_hosts(hosts, unprepared)
     is_risky_change = bool(plan) or "certificates" in context.checkout.changed_keys

@@ -87,6 +87,40 @@ def test_a_task_finishes_before_the_databases_on_another_host_stop(lab, ann):
     visitors.assert_each_task_has_run_once()
 
 
+def test_running_work_finishes_before_a_restore_or_a_move_stops_its_database(lab, ann):
+    first, second = lab.boot(2)
+    create_repository(ann)
+    write_fleet_file(ann, first, second)
+    ann.commit("fleet.toml", '["web", "db"]', '["db"]')
+    ann.run("apply", "--yes")
+    ann.run("backup", "--service=postgresql")
+    visitors = Visitors(lab, [second])
+    visitors.request(0, "/queue/0")
+
+    ann.run("restore", "--service=postgresql", "--yes")
+
+    # The task has written to the data that was then replaced.
+    assert visitors.list_events("task") == []
+    assert not lab.run(second, "grep -r OperationalError /hab/svc/mill/logs").stdout
+    ann.commit("fleet.toml", f'"{first}" = ["db"]', f'"{first}" = []')
+    ann.commit("fleet.toml", f'"{second}" = ["web"]', f'"{second}" = ["web", "db"]')
+    with visitors.visiting():
+        ann.run("apply", "--yes")
+    print(f"the slowest page took {visitors.slowest_page_s:.1f} s; failures: {visitors.failures}")
+    visitors.assert_each_task_has_run_once()
+    assert not lab.run(second, "grep -r OperationalError /hab/svc/mill/logs").stdout
+
+    # The services outlive a supervisor that cannot be asked about them.
+    socket = "/hab/sup/default/control.sock"
+    lab.run_checked(second, f"mv {socket} {socket}.away")
+    ann.run("down", "--yes", code=Exit.UNAVAILABLE)
+    assert visitors.request(0, "/") == "hello 1"
+    lab.run_checked(second, f"mv {socket}.away {socket}")
+    assert ann.json("down", "--yes")["killed"] == []
+    ann.run("down", "--yes")
+    ann.run("down", "--purge", "--yes")
+
+
 @pytest.mark.cold
 @pytest.mark.parametrize("command", ["apply", "up"])
 def test_an_upgrade_from_the_last_release_loses_nothing(lab, ann, command):
