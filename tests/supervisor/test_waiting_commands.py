@@ -56,12 +56,15 @@ RING_CHANGES = [
     "ring key remove {new_key}",
     "ring expel {leader} --no-rotate",
 ]
+JOB_WAITS = [
+    *("up", "down", "restore", "host add", "host remove", "database import"),
+    *("fleet down", "fleet restore", "fleet remove-host", "fleet database import"),
+]
 NOT_IN_TABLE = {
     "svc status": "It changes nothing.",
     "sup status": "It changes nothing.",
     "plan test": "It changes only a temporary supervisor, and a timeout fails the test.",
-    "down": "It waits for running jobs before its change.",
-    "fleet down": "It waits for running jobs before its change.",
+    **dict.fromkeys(JOB_WAITS, "It waits for running jobs before its change."),
     "aws bootstrap": "tests/stead/aws/test_bootstrap.py has its rows, which need real processes.",
     "sup upgrade": "test_upgrade.py has its rows, which need a real holder.",
     "lease recover": "tests/sim/test_departures.py has its rows, which need a lost majority.",
