@@ -31,6 +31,7 @@ FORWARDED_TO_NAMED_HOST: Final = (
     "svc restart",
     "svc run-once",
     "svc status",
+    "svc stop-job",
 )
 
 
