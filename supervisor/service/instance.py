@@ -135,6 +135,7 @@ class Service:
         self.current_operation = ServiceTask(host.tasks, self.name)
         self.job: Job | None = None  # Set only if the service is a job.
         self._job_holds: frozenset[JobHold] = frozenset()
+        self.are_workers_paused = False
         self.hooks = ServiceHooks(self)
         self.init_hook = InitHook(self)
         self.release_hook = ReleaseHook(self)
@@ -216,6 +217,11 @@ class Service:
     def job_holds(self) -> frozenset[JobHold]:
         return self._job_holds
 
+    @property
+    def can_begin_run(self) -> bool:
+        """Whether a run of this job would begin now, instead of waiting for another process."""
+        return True
+
     def set_job_hold(self, hold: JobHold, *, is_held: bool) -> None:
         """Begin or end a period in which the service and its processes start no scheduled run."""
         if is_held == (hold in self._job_holds):
@@ -224,6 +230,12 @@ class Service:
         for process in (self, *self.processes.values()):
             if process.job is not None:
                 process.job.on_holds_changed()
+
+    def set_workers_paused(self, is_paused: bool) -> None:
+        """Stop or start the additional long-running processes, while the main one keeps serving."""
+        if is_paused != self.are_workers_paused:
+            self.are_workers_paused = is_paused
+            self.queue_rerender()
 
     def set_loaded(self, loaded: bool) -> None:
         """Set whether the service remains loaded when it is down.

@@ -47,7 +47,7 @@ from supervisor.cluster.rollout.core.transitions import (
     refresh_report,
 )
 from supervisor.cluster.rollout.left_out import NO_PERMIT, list_left_out
-from supervisor.cluster.rollout.member import LocalMember
+from supervisor.cluster.rollout.member import LocalMember, await_clients
 from supervisor.cluster.rollout.observed import EMPTY_VIEW, REPORT_FACT_PREFIX, ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.gossip.messages import MemberHealth
@@ -366,7 +366,7 @@ class RolloutDriver(HostPart):
     def _delay_turn_if_needed(
         self, member: LocalMember, rollout: Rollout | None, decision: RolloutDecision
     ) -> RolloutDecision:
-        """Replace a decision to switch with WAIT if another restart or a handover comes first."""
+        """Replace a decision to switch with WAIT if other work, such as a handover, comes first."""
         is_due = (
             decision.action in (RolloutAction.BEGIN, RolloutAction.REVERT)
             and member.local_state.report.step not in ACTIVE_STEPS
@@ -382,6 +382,8 @@ class RolloutDriver(HostPart):
             state = member.local_state
             destination = state.target if decision.action is RolloutAction.BEGIN else state.base
             spec = member.find_spec(destination) or member.service.spec
+            if may_delay and (wait_reason := await_clients(member.service, destination, spec)):
+                return RolloutDecision(RolloutAction.WAIT, wait_reason)
             if wait_reason := member.step_down.advance(member.service, destination, spec):
                 return RolloutDecision(RolloutAction.WAIT, wait_reason)
         return decision

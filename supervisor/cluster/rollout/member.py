@@ -755,6 +755,13 @@ class LeaderStepDown:
         return "handing over the leadership" if self._has_begun and handover.is_in_progress else ""
 
 
+def await_clients(service: Service, destination: RolloutTarget, spec: ServiceSpec) -> str:
+    """Return why a switch must wait for the work of the service's clients, or ""."""
+    if not _restarts(service, destination, spec):
+        return ""
+    return service.host.data_guard.prepare_restart(service)
+
+
 def _must_stop_with_group(service: Service) -> bool:
     return service.host.data_guard.must_stop_with_group(service)
 

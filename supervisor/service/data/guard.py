@@ -31,6 +31,10 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
+    def prepare_restart(self, service: Service) -> str:
+        """Return why a rollout must not restart a service yet, or "". It asks again on a change."""
+        return ""
+
     def before_stop(self, service: Service) -> None:
         """Note that a service is about to get its stop signal."""
 

@@ -130,6 +130,13 @@ class Scheduler:
                 f"cannot schedule the job: {error.thing} {error.cause}; {error.next}"
             )
             return SCHEDULE_POLL_S
+        if leadership is not None and verdict.action is JobAction.RUN and not service.can_begin_run:
+            # A claimed run would be lost if the service left this host, or got another name.
+            if self._holds_claim(verdict.at) and not history.queued_due_at:
+                await self._claim(job_runs.get_last_handled(history, now))  # This withdraws it.
+            reason = "a run is due but is waiting for its service"
+            next_check_at = now + job_runs.LEADER_POLL_S
+            verdict = JobVerdict(JobAction.WAIT, next_check_at, reason, is_delayed=True)
         self._set_blocked_reason(verdict.reason if verdict.is_delayed else "")
         # `verdict.at` is the due time of the run or, for WAIT, the time of the next check.
         if verdict.action is JobAction.WAIT:
@@ -306,6 +313,10 @@ class Scheduler:
         return job_claim.claim_key(
             self._service.spec.service_group, get_process_name(self._service.name)
         )
+
+    def _holds_claim(self, due: float) -> bool:
+        claim = job_claim.read(self._host.records.get(self._claim_key))
+        return (claim.member_id, claim.due_at) == (self._host.sys.member_id, due)
 
     async def _claim(self, due: float) -> None:
         """Announce to the ring that this host will execute the run, before starting it."""

@@ -86,6 +86,10 @@ class ExtraProcess(Service):
     def job_holds(self) -> frozenset[JobHold]:
         return self.service.job_holds
 
+    @property
+    def can_begin_run(self) -> bool:
+        return may_start(self.service.machine.state)
+
     def apply_step(self, step: ProcessStep, reason: str) -> None:
         """Start, stop or restart the process as `step` requires."""
         if step is ProcessStep.STOP and self._requested_step is not step:

@@ -58,13 +58,15 @@ def sync_processes(service: Service, run_process: RunProcess) -> None:
         )
         if spec != process.spec:
             process.apply_spec(spec)
+        is_paused = service.are_workers_paused and not spec.is_job
         step = decide_process_step(
             service.machine.state,
-            should_run=should_run and not service.preparation.is_changing_files,
+            should_run=should_run and not (is_paused or service.preparation.is_changing_files),
             is_job=spec.is_job,
             is_current=process.is_current(),
         )
-        process.apply_step(step, f"{service.name} is {service.machine.state}")
+        reason = f"{service.name} is {service.machine.state}"
+        process.apply_step(step, "a service that it binds is restarting" if is_paused else reason)
 
 
 def add_process(

@@ -156,3 +156,51 @@ def test_a_client_whose_host_does_not_respond_fails_the_restore(fleet, client, m
 
     assert server.ended_at is None
     restore(fleet, "--wait=0")
+
+
+def reconfigure_server(fleet, *, code=0):
+    apply(
+        fleet,
+        render() + '[config."db.default"]\nword = "second"\n',
+        "--yes",
+        "--wait=400",
+        code=code,
+    )
+
+
+def test_jobs_and_tasks_finish_before_a_new_setting_restarts_their_server(fleet, client):
+    start_job(fleet, client, 100)
+    running_at_stop = []
+
+    def note_stop(process):
+        if process.service == "db":
+            running_at_stop.append(list_running(client))
+
+    fleet.on_stop.append(note_stop)
+
+    reconfigure_server(fleet)
+
+    assert running_at_stop == [{"web"}]  # The main process keeps serving.
+    assert set(list_outcomes(client)) <= {JobOutcome.OK, JobOutcome.BEGUN}
+    assert_working(fleet, client)
+
+
+def test_a_job_that_hangs_delays_the_restart_of_its_server(fleet, client):
+    start_job(fleet, client, None)
+    server = fleet.hosts[1].process("db")
+
+    reconfigure_server(fleet, code=UnavailableError.exit_code)
+
+    assert server.ended_at is None
+    assert {"web", "web.worker", "web.digest"} <= list_running(client)
+    run(client, "svc", "stop-job", "web")
+    fleet.until("the server restarts", lambda: server.ended_at is not None, within_s=200)
+    reconfigure_server(fleet)
+    assert_working(fleet, client)
+
+
+def test_a_host_that_ignores_the_pause_does_not_prevent_a_restart(fleet, client, monkeypatch):
+    monkeypatch.setattr(
+        "supervisor.features.fleet.data.pause.PausedClient._read_requests", lambda *_: {}
+    )
+    reconfigure_server(fleet)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from supervisor.base import clock
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.template_rendering.rendering import get_proxy_routes
 from supervisor.service.jobs.job import read_history
@@ -178,6 +179,22 @@ def test_each_run_of_a_job_happens_once_and_finishes(fleet, config, second):
         read_history(host.settings.jobs_dir, name) for host in fleet.hosts for name in names
     )
     assert {run.outcome for history in histories for run in history.runs} == {JobOutcome.OK}
+
+
+@pytest.mark.parametrize("second", [40, 46, 55])
+def test_a_run_that_is_due_while_the_data_moves_is_made_up(fleet, second):
+    def render(name, settings=""):
+        return '[hosts]\nh1 = ["app"]\n' + declare(name, None, ident="t/web", settings=settings)
+
+    host, names = fleet.hosts[0], ("web.digest", "site.digest")
+    fleet.publish("t/web/2", JOB)
+    apply(fleet, render("web"), "--yes")
+    (get_data_dir(host, "web") / "1").touch()
+    fleet.wait(120 - clock.wall() % 60 + second)
+    ends_at, count = fleet.now - second + 3 * 60 + 30, len(host.start_times("web.digest"))
+    apply(fleet, render("site", 'data-from = "web"'), "--yes")
+    fleet.wait(ends_at - fleet.now)
+    assert sum(len(host.start_times(name)) for name in names) - count == 3
 
 
 def test_the_data_returns_with_the_former_name_and_an_unchanged_release_migrates_nothing(fleet):

@@ -103,11 +103,15 @@ class Migration(StrEnum):
 
 
 class PauseRequest(Struct, frozen=True, kw_only=True):
-    """A server's request that `clients` start no jobs, and that those in `stopped` stop."""
+    """A server's request that `clients` start no jobs.
+
+    Those in `stopped` must also stop, and those in `workers` must stop only their workers.
+    """
 
     token: Text
     clients: tuple[str, ...]
     stopped: tuple[str, ...] = ()
+    workers: tuple[str, ...] = ()
 
 
 class PauseReply(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -116,6 +120,7 @@ class PauseReply(Struct, frozen=True, kw_only=True, omit_defaults=True):
     tokens: tuple[str, ...] = ()
     job: Text = ""
     runs_release_hook: bool = False
+    has_workers: bool = False  # Whether any is still running.
     is_stopped: bool = False
 
 

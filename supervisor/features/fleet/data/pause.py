@@ -8,6 +8,8 @@ The server's host publishes a request, and the host of each client publishes a r
 3. The server's host does its work, and withdraws the request.
 4. The clients start again as soon as the server serves with its latest data.
 
+For a restart, the request names `workers` instead: the clients' main processes then keep serving.
+
 Nothing is stored, so a pause also ends if its command is interrupted or the server's host is lost.
 """
 
@@ -39,6 +41,7 @@ from supervisor.service.jobs.running import JobHold, format_stop_command, list_r
 
 POLL_S: Final = 0.1
 REPLY_S: Final = 60.0  # By then, the ring has given up a host that is down.
+OPTIONAL_REPLY_S: Final = 10.0
 RETURN_S: Final = 300.0  # A server that does not come back must not keep its clients down.
 
 
@@ -67,6 +70,11 @@ class ClientPause:
     def __init__(self, read_view: Callable[[], RingView], wake: Callable[[], None]) -> None:
         self._read_view, self._wake = read_view, wake
         self.request: PauseRequest | None = None
+        self._lock = asyncio.Lock()  # A host publishes one request for a server.
+
+    @property
+    def has_clients(self) -> bool:
+        return bool(_list_clients(self._read_view()))
 
     @asynccontextmanager
     async def hold(self, job_wait_s: float, say: ProgressCallback) -> AsyncIterator[None]:
@@ -82,24 +90,53 @@ class ClientPause:
             return
         request = PauseRequest(token=secrets.token_hex(8), clients=tuple(clients))
         specs = {name: view.declaration.services[name].parse() for name in clients}
-        try:
+        async with self._publishing():
             await self._send(request, job_wait_s, say)
             for names in stop_order(specs):
                 request = replace(request, stopped=(*request.stopped, *names))
                 await self._send(request, max(job_wait_s, JOB_WAIT_S), say)
             yield
-        finally:
-            self.request = None
-            self._wake()
 
-    async def _send(self, request: PauseRequest, limit_s: float, say: ProgressCallback) -> None:
-        """Publish a request, and wait until all instances of the clients have fulfilled it."""
+    @asynccontextmanager
+    async def hold_workers(self, say: ProgressCallback) -> AsyncIterator[None]:
+        """Keep the clients' jobs and workers stopped during the block, or raise before it."""
+        clients = tuple(_list_clients(self._read_view()))
+        request = PauseRequest(token=secrets.token_hex(8), clients=clients)
+        async with self._publishing():
+            await self._send(request, JOB_WAIT_S, say, needs_replies=False)
+            request = replace(request, workers=clients)
+            await self._send(request, JOB_WAIT_S, say, needs_replies=False)
+            yield
+
+    @asynccontextmanager
+    async def _publishing(self) -> AsyncIterator[None]:
+        async with self._lock:
+            try:
+                yield
+            finally:
+                self.request = None
+                self._wake()
+
+    async def _send(
+        self,
+        request: PauseRequest,
+        limit_s: float,
+        say: ProgressCallback,
+        *,
+        needs_replies: bool = True,
+    ) -> None:
+        """Publish a request, and wait until all instances of the clients have fulfilled it.
+
+        Without `needs_replies`, a host that ignores the request only delays the caller.
+        """
         self.request, began_at = request, clock.now()
         self._wake()
         announced: set[str] = set()
         while True:
             view, waited_s = self._read_view(), clock.now() - began_at
             awaited = [item for item in _list_instances(view, request) if _is_busy(item, request)]
+            if not needs_replies and waited_s >= OPTIONAL_REPLY_S:
+                awaited = [item for item in awaited if item.reply is not None]
             if not awaited:
                 return
             for instance in awaited:
@@ -146,6 +183,8 @@ def _list_instances(view: RingView, request: PauseRequest) -> list[ClientInstanc
 def _is_busy(instance: ClientInstance, request: PauseRequest) -> bool:
     reply = instance.reply
     if reply is None or reply.job or reply.runs_release_hook:
+        return True
+    if instance.service in request.workers and reply.has_workers:
         return True
     return instance.service in request.stopped and not reply.is_stopped
 
@@ -203,6 +242,10 @@ class PausedClient:
             tokens=self._tokens,
             job=next(iter(list_running_jobs(service)), ""),
             runs_release_hook=service.release_hook.is_in_progress,
+            has_workers=any(
+                process.job is None and not process.is_down
+                for process in service.processes.values()
+            ),
             is_stopped=not (service.is_running_or_starting or has_other_processes),
         )
 
@@ -225,6 +268,7 @@ class PausedClient:
         if not list_running_jobs(service):  # An operator may have started a run meanwhile.
             self._awaited_until |= dict.fromkeys(stopping, clock.now() + RETURN_S)
         service.set_job_hold(JobHold.PAUSED, is_held=self.is_active)
+        service.set_workers_paused(any(view.name in item.workers for item in requests.values()))
 
     def _read_requests(self, view: RingView, servers: Collection[str]) -> dict[str, PauseRequest]:
         requests = {}

@@ -49,6 +49,7 @@ from supervisor.features.fleet.data.migrations import Migrator
 from supervisor.features.fleet.data.obstacles import describe_obstacle, describe_restore
 from supervisor.features.fleet.data.passing_files import PassingFiles
 from supervisor.features.fleet.data.pause import ClientPause, PausedClient
+from supervisor.features.fleet.data.planned_restart import PlannedRestart
 from supervisor.features.fleet.data.ring_view import RingView, Target
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
@@ -79,6 +80,7 @@ class ServiceData:
         self._migrator = Migrator()
         self._client_pause = ClientPause(read_view, wake)
         self._own_pause = PausedClient()
+        self.planned_restart = PlannedRestart(host, self._service_name, self._client_pause, wake)
         self._transfer = Activity(host, self._service_name, wake, TRANSFER_RETRY_S)
         self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
         self._handover: Handover | None = None
@@ -104,6 +106,7 @@ class ServiceData:
 
     def close(self) -> None:
         self.backups.stop()
+        self.planned_restart.cancel()
         self._transfer.cancel()
         self._handing_over.cancel()
 
