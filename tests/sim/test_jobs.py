@@ -7,6 +7,8 @@ from collections import Counter
 
 import pytest
 
+from supervisor.base import clock
+from supervisor.service.jobs.job_scheduler import Scheduler
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.service import PACKAGE
 from tests.support.supervisor.simulated_programs import Program, fails
@@ -113,3 +115,16 @@ def test_a_run_overlaps_none_that_the_previous_runner_has_begun(fleet, overlap, 
     assert collect_job_runs(fleet, 2) == []
     assert collect_job_runs(fleet, 0.75) == [other.name] * later_runs
     assert collect_job_runs(fleet, 0.25) == [other.name]
+
+
+def test_a_host_starts_the_run_that_it_has_claimed_although_another_has_become_the_runner(
+    fleet, monkeypatch
+):
+    hosts = start_group(fleet)
+    other, runner = sorted(hosts, key=lambda host: count_runs(fleet)[host.name])
+    before = count_runs(fleet)
+    fleet.wait(PERIOD_S - clock.wall() % PERIOD_S + 0.1)  # The claim is on its way.
+    assert count_runs(fleet) == before
+    monkeypatch.setattr(Scheduler, "_choose_runner", lambda _: other.internals.sys.member_id)
+    assert collect_job_runs(fleet, 0.5) == [runner.name]
+    assert collect_job_runs(fleet, 1) == [other.name]

@@ -132,7 +132,7 @@ class Scheduler:
             return SCHEDULE_POLL_S
         if leadership is not None and verdict.action is JobAction.RUN and not service.can_begin_run:
             # A claimed run would be lost if the service left this host, or got another name.
-            if self._holds_claim(verdict.at) and not history.queued_due_at:
+            if self._has_unstarted_claim():
                 await self._claim(job_runs.get_last_handled(history, now))  # This withdraws it.
             reason = "a run is due but is waiting for its service"
             next_check_at = now + job_runs.LEADER_POLL_S
@@ -220,6 +220,8 @@ class Scheduler:
             no_leader_reason = permits.explain_missing_permit(host.ring, str(group))
         elif spec.jobs is JobMode.ONCE:
             leader = self._choose_runner() if host.sync.is_initial_sync_complete else ""
+            if leader and self._has_unstarted_claim():
+                leader = own_id  # The other hosts skip a run that this one has claimed.
             is_leader = leader == own_id
             no_leader_reason = "this host has not received the state of the other hosts yet"
         else:
@@ -314,9 +316,10 @@ class Scheduler:
             self._service.spec.service_group, get_process_name(self._service.name)
         )
 
-    def _holds_claim(self, due: float) -> bool:
+    def _has_unstarted_claim(self) -> bool:
         claim = job_claim.read(self._host.records.get(self._claim_key))
-        return (claim.member_id, claim.due_at) == (self._host.sys.member_id, due)
+        last_handled = job_runs.get_last_handled(self._job.history, clock.wall())
+        return claim.member_id == self._host.sys.member_id and claim.due_at > last_handled
 
     async def _claim(self, due: float) -> None:
         """Announce to the ring that this host will execute the run, before starting it."""
