@@ -62,10 +62,12 @@ LOST_ROLE_REASON: Final = "the service is leaving this host"
 
 
 def _build_job_wait(job: str, member_id: str) -> FleetService:
-    """Return the status of a wait without a limit. Only the command that watches it has one."""
+    """Return the status of a wait without a limit. Only the command that watches it has one.
+
+    The remedy is part of the reason, because a rename's error has the new service's next step.
+    """
     command = format_stop_command(job, member_id[:8])
-    advice = f"the host continues when the job has finished; to interrupt the job: {command}"
-    return build_status(Convergence.PENDING, f"waiting for the job {job} to finish", advice)
+    return build_pending(f"waiting for the job {job} to finish (to interrupt it: {command})")
 
 
 class ServiceDriver:

@@ -19,11 +19,12 @@ pytestmark = pytest.mark.simulation
 fleet, environ, client = fleet_files.fleet, fleet_files.environ, working_clients.client
 WITHOUT_WEB = render(services={"db": SERVICES["db"]})
 RENAMED = render(services={"db": SERVICES["db"], "site": SERVICES["web"]})
-
-
-@pytest.mark.parametrize(
+removals = pytest.mark.parametrize(
     "text", [WITHOUT_WEB, pytest.param(RENAMED, marks=pytest.mark.long)], ids=["removed", "renamed"]
 )
+
+
+@removals
 def test_a_long_job_finishes_before_its_service_is_unloaded(fleet, client, text):
     start_job(fleet, client, 450)
 
@@ -33,17 +34,18 @@ def test_a_long_job_finishes_before_its_service_is_unloaded(fleet, client, text)
     assert list_outcomes(client)[-1] is JobOutcome.OK
 
 
-def test_a_job_that_hangs_keeps_its_service_until_an_operator_stops_it(fleet, client):
+@removals
+def test_a_job_that_hangs_keeps_its_service_until_an_operator_stops_it(fleet, client, text):
     start_job(fleet, client, None)
 
-    result = apply(fleet, WITHOUT_WEB, "--yes", "--wait=330", code=UnavailableError.exit_code)
+    result = apply(fleet, text, "--yes", "--wait=330", code=UnavailableError.exit_code)
 
     assert client.serves("web")
     assert "web.digest" in list_running(client)
     advice = ("svc", "stop-job", "web", "--process", "digest")
     assert " ".join(advice) in result.stderr
     run(client, *advice)
-    apply(fleet, WITHOUT_WEB, "--yes")
+    apply(fleet, text, "--yes")
     assert "web" not in client.internals.services
 
 
