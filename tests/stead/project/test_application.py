@@ -71,6 +71,7 @@ def make_hosts(host: RecordingHost) -> Hosts:
     record = SimpleNamespace(options=(), changing=False)
     hosts = SimpleNamespace(
         snapshots=Snapshots(),
+        job_wait_s=300,
         project=PROJECT,
         is_isolated=False,
         running=[host],

@@ -15,4 +15,4 @@ def test_import_is_refused_if_the_project_has_no_postgresql(monkeypatch):
     hosts.project.service = "shop"
     monkeypatch.setattr(database, "connect_server", lambda *_: nullcontext((hosts, "mariadb")))
     with pytest.raises(UsageError, match="shop-mariadb"):
-        database.import_dump.callback(BytesIO(), "production", yes=True, as_json=False)
+        database.import_dump.callback(BytesIO(), 300, "production", yes=True, as_json=False)
