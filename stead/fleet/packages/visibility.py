@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from depot.client.api import Depot
 from hart.ident import Ident
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.missing_lines import MissingLine, refuse_missing_lines
+from stead.missing_lines import MissingLine, refuse_missing_lines
 from steadlib.errors import DeniedError
 from steadlib.http.loopback import is_loopback
 

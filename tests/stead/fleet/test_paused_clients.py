@@ -204,3 +204,15 @@ def test_a_host_that_ignores_the_pause_does_not_prevent_a_restart(fleet, client,
         "supervisor.features.fleet.data.pause.PausedClient._read_requests", lambda *_: {}
     )
     reconfigure_server(fleet)
+
+
+def test_a_server_can_be_renamed_together_with_a_new_job_that_binds_it(fleet, client):
+    fleet.publish("t/report/1", {"hooks/run": "#!/bin/sh\ntrue\n"})
+    web = SERVICES["web"] | {"binds": ["db:store.default"]}
+    report = web | {"ident": "t/report", "disposable-data": True, "cron": "* * * * *"}
+    store = SERVICES["db"] | {"data-from": "db"}
+
+    apply(fleet, render(services={"web": web, "store": store, "report": report}), "--yes")
+
+    assert list_data(fleet.hosts[1], "store") == {"1"}
+    fleet.until("the job starts", lambda: client.start_times("report"))

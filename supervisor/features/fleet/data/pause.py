@@ -258,6 +258,9 @@ class PausedClient:
         # The server's host also awaits a client whose bind has yet to be rolled out.
         declared = view.declared.parse().binds if view.declared else ()
         servers = bound.union(bind.group.partition(".")[0] for bind in declared)
+        # A renamed server publishes its request under the former name.
+        renamed = (data for name, data in view.declaration.data.items() if name in servers)
+        servers |= {data.source for data in renamed if data.source}
         requests = self._read_requests(view, servers)
         self._tokens = tuple(sorted(request.token for request in requests.values()))
         stopping = {name for name, request in requests.items() if view.name in request.stopped}
