@@ -83,6 +83,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     clone: Clone | None = None  # None if the file is not in Git.
     builds: BuildOptions = BuildOptions()
     may_undo: bool = False  # Whether the user has asked for an older commit, as in a rollback.
+    expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
 
 
 def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:

@@ -40,7 +40,7 @@ from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageEr
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.features.fleet.messages import FleetState
 
 
 @declare.command(
@@ -86,16 +86,15 @@ def remove_host(
         connections.choose_contact(fleet.ssh_hosts)
         if member_ids:
             expulsion.update_key_copy(connections)
-        # The apply moves the services away, and expels the hosts that have nothing left to run.
-        # The others, such as lost ones, follow once the file is saved.
+        # The services move away first. Then the file is saved, and the hosts stop and leave the
+        # ring.
         teardown.end_jobs(jobs)
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         connections.lock(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        remaining = {host.member_id for host in connections.open_contact().send(GetFleet()).hosts}
-        expulsion.expel_members(connections, sorted(remaining.intersection(member_ids)))
+        expulsion.expel_members(connections, member_ids)
         if purge and connections.failures:
             raise joined(list(connections.failures.values()))
     outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
@@ -171,6 +170,7 @@ def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: 
         as_json=False,
         wait_s=FLEET_WAIT_S,
         clone=clone,
+        expels_hosts=False,
         builds=BuildOptions(pinned=state.declaration.list_built_releases()),
     )
     with redirect_stdout(sys.stderr):  # The command prints only its own result.

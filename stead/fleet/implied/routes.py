@@ -19,7 +19,6 @@ implies a value unless the user has chosen one.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -34,11 +33,9 @@ from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import ConfigScope
 from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.groups.web_table import WEB_KEY, has_domains
-from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
+from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, PROXY_PACKAGES, WEB_SERVER
 from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
-
-PROXY_PACKAGES: Final = (WEB_SERVER, "nginx", "haproxy")
 
 
 def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:

@@ -14,7 +14,7 @@ from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.checks import check_references
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.packages.site import Site
+from stead.fleet.packages.site import HostSteps, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan_text import show_steps
 from stead.fleet.ring import Ring, RingState
@@ -94,13 +94,16 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             steps=tuple(steps),
             failures=tuple(connections.failures.values()),
         )
+        host_steps: list[HostSteps] = [SshNetwork(setup, member_ids)]
+        if options.expels_hosts:
+            host_steps.append(SshRemovals(connections))
         site = Site(
             fleet=fleet,
             cleanup=connections,
             assume_yes=options.yes,
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
-            host_steps=(SshNetwork(setup, member_ids), SshRemovals(connections)),
+            host_steps=host_steps,
         )
         return apply_to_ring(SshRing(result, connections), fleet, options, result, site)
 

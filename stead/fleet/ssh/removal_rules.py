@@ -28,11 +28,12 @@ def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[Fleet
 
 def list_services(host: FleetHost, state: RingState) -> set[str]:
     """Return the services that a member has loaded, apart from the tunnel."""
-    return {
+    names = {
         name.partition(".")[0]
         for name, group in state.facts.groups.items()
         if host.member_id in group.members and name != NETWORK_GROUP
     }
+    return names.union(state.facts.jobs.get(host.member_id, ()))  # A job is in no group.
 
 
 def _list_managed_services(host: FleetHost) -> set[str]:

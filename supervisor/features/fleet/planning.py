@@ -63,12 +63,20 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
         key_holders=[member for member, key in proven.items() if key],
         role_keys=role_keys,
         reader_keys=list_reader_keys(host),
+        jobs=list_jobs(host),
         missing_hosts_reason=host.ring.missing_instances_reason,
         groups={
             name: inspect_group(view, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups, view.declared_groups))
         },
     )
+
+
+def list_jobs(host: Host) -> dict[str, list[str]]:
+    services: dict[str, list[str]] = {}
+    for member, job in all_jobs(host.records, host.ring.members):
+        services.setdefault(member.id.hex(), []).append(job.group.service)
+    return services
 
 
 def read_proven_keys(host: Host) -> dict[str, bytes]:

@@ -68,6 +68,7 @@ class RingFacts(Struct, kw_only=True):
     key_holders: list[str] = []  # The members that have any role key.
     role_keys: dict[str, RoleKey] = {}
     reader_keys: dict[str, str] = {}  # The public key of every reader of a secret, by its ID.
+    jobs: dict[str, list[str]] = {}  # The services that have jobs, by member ID.
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
 
 

@@ -132,7 +132,7 @@ class Scheduler:
             return SCHEDULE_POLL_S
         if leadership is not None and verdict.action is JobAction.RUN and not service.can_begin_run:
             # A claimed run would be lost if the service left this host, or got another name.
-            if self._has_unstarted_claim():
+            if self._has_unstarted_claim() and self._is_being_renamed():
                 await self._claim(job_runs.get_last_handled(history, now))  # This withdraws it.
             reason = "a run is due but is waiting for its service"
             next_check_at = now + job_runs.LEADER_POLL_S
@@ -251,6 +251,10 @@ class Scheduler:
         renames = self._host.replacements.list_renames()
         formers = (item.former for item in renames if item.new == self._service.spec.service_group)
         return next((group for group in formers if self._read_reachable_jobs(group)), None)
+
+    def _is_being_renamed(self) -> bool:
+        group = self._service.spec.service_group
+        return any(item.former == group for item in self._host.replacements.list_renames())
 
     def _read_claims_under_other_names(self) -> list[JobClaim]:
         group, process = self._service.spec.service_group, get_process_name(self._service.name)

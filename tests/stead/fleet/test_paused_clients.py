@@ -216,3 +216,15 @@ def test_a_server_can_be_renamed_together_with_a_new_job_that_binds_it(fleet, cl
 
     assert list_data(fleet.hosts[1], "store") == {"1"}
     fleet.until("the job starts", lambda: client.start_times("report"))
+
+
+def test_a_client_that_is_renamed_with_its_server_finishes_its_work(fleet, client):
+    start_job(fleet, client, 100)
+    cut_work = watch_cut_work(fleet, client)
+    site = SERVICES["web"] | {"binds": ["db:store.default"]}
+    store = SERVICES["db"] | {"data-from": "db"}
+
+    apply(fleet, render(services={"site": site, "store": store}), "--yes")
+
+    assert cut_work == set()
+    assert client.serves("site")

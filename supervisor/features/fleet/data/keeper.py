@@ -51,6 +51,7 @@ class DataKeeper(HostPart, DataGuard):
         self._services: dict[str, ServiceData] = {}
         self.projects = ProjectData(host)
         self._declaration = Declaration()
+        self._retained_specs: dict[str, str] = {}
         self._facts: dict[str, bytes] = {}
         self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
         for name in self._records.local:  # The first facts must not withdraw these reports.
@@ -63,10 +64,16 @@ class DataKeeper(HostPart, DataGuard):
         with suppress(InputError):  # The converger reports an unreadable one.
             view = FleetView(self._host, read_document(self._host.records))
             self._declaration = undo_data_renames(view)
+            self._retained_specs = {
+                name: service.spec
+                for change in view.content.changes
+                for name, service in change.retained_services.items()
+            }
         return self._declaration
 
     def read_view(self, name: str) -> RingView:
-        return RingView(self._host, self._records, self.read_declaration(), name)
+        declaration = self.read_declaration()
+        return RingView(self._host, self._records, declaration, self._retained_specs, name)
 
     def find(self, name: str) -> ServiceData:
         if name not in self._services:
@@ -81,7 +88,8 @@ class DataKeeper(HostPart, DataGuard):
         if service.name != service.spec.name or service.spec.run_once:
             return None  # An additional process stops and starts with its service.
         is_held = self._records.get(service.name).held is not None
-        if is_held or service.name in self.read_declaration().services:
+        is_declared = service.name in self.read_declaration().services
+        if is_held or is_declared or service.name in self._retained_specs:
             return service.name
         return str(service.spec.service_group) if self._host.settings.auto_scaling else None
 

@@ -4,11 +4,11 @@ The server's host publishes a request, and the host of each client publishes a r
 
 1. The clients start no further jobs, and finish those that are running. If that takes too long,
    the pause fails, and nothing has stopped.
-2. The clients stop in their usual order, which lets requests and the tasks of workers finish.
+2. Their workers finish their tasks and stop. The clients then stop in their usual order.
 3. The server's host does its work, and withdraws the request.
 4. The clients start again as soon as the server serves with its latest data.
 
-For a restart, the request names `workers` instead: the clients' main processes then keep serving.
+A restart of the server stops only the jobs and the workers (see planned_restart.py).
 
 Nothing is stored, so a pause also ends if its command is interrupted or the server's host is lost.
 """
@@ -31,10 +31,13 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.features.fleet.core.data_reports import DataReport, PauseReply, PauseRequest
+from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.data.migrations import is_in_service
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.lifecycle.order import stop_order
+from supervisor.model.reverse_proxy import PROXY_PACKAGES
+from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.instance import Service
 from supervisor.service.jobs.running import JobHold, format_stop_command, list_running_jobs
@@ -89,10 +92,11 @@ class ClientPause:
             yield
             return
         request = PauseRequest(token=secrets.token_hex(8), clients=tuple(clients))
-        specs = {name: view.declaration.services[name].parse() for name in clients}
         async with self._publishing():
             await self._send(request, job_wait_s, say)
-            for names in stop_order(specs):
+            request = replace(request, workers=request.clients)
+            await self._send(request, max(job_wait_s, JOB_WAIT_S), say)
+            for names in stop_order(clients):
                 request = replace(request, stopped=(*request.stopped, *names))
                 await self._send(request, max(job_wait_s, JOB_WAIT_S), say)
             yield
@@ -149,14 +153,22 @@ class ClientPause:
             await asyncio.sleep(POLL_S)
 
 
-def _list_clients(view: RingView) -> list[str]:
-    """Return the declared services that bind the server, also if the file has renamed it."""
+def _list_clients(view: RingView) -> dict[str, ServiceSpec]:
+    """Return the fleet's services that bind the server, also if the file has renamed either.
+
+    A reverse proxy is not paused, because it needs no data and may serve other sites.
+    """
     declaration = view.declaration
     names = {member.group.service for member in view.host.census.list_clients(view.group)}
     successors = (name for name, data in declaration.data.items() if data.source == view.name)
     for server in (view.name, *successors):
         names.update(declaration.list_clients(server))
-    return sorted(names & declaration.services.keys())
+    texts = {
+        **view.retained_specs,
+        **{key: item.spec for key, item in declaration.services.items()},
+    }
+    specs = {name: parse_spec(texts[name]) for name in sorted(names & texts.keys())}
+    return {name: spec for name, spec in specs.items() if spec.ident.name not in PROXY_PACKAGES}
 
 
 def _list_instances(view: RingView, request: PauseRequest) -> list[ClientInstance]:

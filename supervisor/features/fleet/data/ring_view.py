@@ -38,17 +38,25 @@ class Target(Struct, frozen=True, kw_only=True):
 
 
 class RingView:
+    """`retained_specs` has the services that have left the file, but run until a change is done."""
+
     def __init__(
-        self, host: Host, records: DataRecords, declaration: Declaration, name: str
+        self,
+        host: Host,
+        records: DataRecords,
+        declaration: Declaration,
+        retained_specs: Mapping[str, str],
+        name: str,
     ) -> None:
         self.host, self.records, self.declaration, self.name = host, records, declaration, name
+        self.retained_specs = retained_specs
         self.declared = declaration.services.get(name)
         self.settings = declaration.data.get(name, DeclaredData())
         self.own_id = host.sys.member_id
 
     def view_other(self, name: str) -> RingView:
         """Return the view of another service at the same moment."""
-        return RingView(self.host, self.records, self.declaration, name)
+        return RingView(self.host, self.records, self.declaration, self.retained_specs, name)
 
     @cached_property
     def group(self) -> str:
