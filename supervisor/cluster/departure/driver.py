@@ -108,6 +108,10 @@ class Departure:
                 return rules.explain_majority_wait(standing, self._absence)
             case Concern.TURN:
                 return "" if service is None else self._take_turn(standing, service)
+            case Concern.CLIENTS:
+                if service is None or self._absence is not Absence.REBOOT:
+                    return ""
+                return service.host.data_guard.prepare_restart(service, is_reboot=True)
             case Concern.HANDOVER:
                 return "" if service is None else self._hand_over(standing, service)
             case _:

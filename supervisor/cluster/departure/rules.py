@@ -6,6 +6,7 @@ they are given up in the order of `GIVE_UP_BEFORE_S`, the least important one fi
     REPLACEMENT  A member that will not return waits until its replica and its vote have successors.
     TURN         The group stays within `max-unavailable`, and has taken in the last departure.
     MAJORITY     The electors that stay can elect a leader.
+    CLIENTS      Before a reboot, the workers that use a leader or an only member have stopped.
     HANDOVER     Another member leads.
 
 The replacement of a host with a data volume starts only when that host has gone. Such a member
@@ -33,15 +34,23 @@ class Concern(Enum):
     REPLACEMENT = "the replacement of its replica or vote"
     TURN = "its turn"
     MAJORITY = "a majority of other electors"
+    CLIENTS = "the tasks of its clients"
     HANDOVER = "a successor as the leader"
 
 
-ORDER: Final = (Concern.REPLACEMENT, Concern.MAJORITY, Concern.TURN, Concern.HANDOVER)
+ORDER: Final = (
+    Concern.REPLACEMENT,
+    Concern.MAJORITY,
+    Concern.TURN,
+    Concern.CLIENTS,
+    Concern.HANDOVER,
+)
 # How long before the deadline each concern is given up, so that the later ones have time. A new
 # leader changes the electorate only after a lease period.
 GIVE_UP_BEFORE_S: Final = {
     Concern.REPLACEMENT: 90.0,
     Concern.TURN: 35.0,
+    Concern.CLIENTS: 35.0,
     Concern.MAJORITY: 0.0,
     Concern.HANDOVER: 0.0,
 }

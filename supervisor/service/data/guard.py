@@ -31,8 +31,8 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
-    def prepare_restart(self, service: Service) -> str:
-        """Return why a rollout must not restart a service yet, or "". It asks again on a change."""
+    def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:
+        """Return why a rollout or a reboot must not stop a service yet, or "". It asks again."""
         return ""
 
     def before_stop(self, service: Service) -> None:

@@ -110,6 +110,13 @@ def test_running_work_finishes_before_a_restore_or_a_move_stops_its_database(lab
     visitors.assert_each_task_has_run_once()
     assert not lab.run(second, "grep -r OperationalError /hab/svc/mill/logs").stdout
 
+    ann.commit("fleet.toml", new='[config."postgresql.default"]\nsettings.max_connections = 150\n')
+    number = len(visitors.queued)
+    visitors.queue_task(number)
+    ann.run("apply", "--yes")
+    visitors.assert_each_task_has_run_once()
+    assert not lab.run(second, "grep -r OperationalError /hab/svc/mill/logs").stdout
+
     # The services outlive a supervisor that cannot be asked about them.
     socket = "/hab/sup/default/control.sock"
     lab.run_checked(second, f"mv {socket} {socket}.away")

@@ -228,3 +228,19 @@ def test_a_client_that_is_renamed_with_its_server_finishes_its_work(fleet, clien
 
     assert cut_work == set()
     assert client.serves("site")
+
+
+def test_workers_and_jobs_pause_while_the_host_of_their_server_reboots(fleet, client):
+    server = fleet.hosts[1]
+    server.send_command("reserve turns", wait_s=120)
+    assert "web.worker" not in list_running(client)
+    fleet.until("no job runs", lambda: list_running(client) == {"web"})
+    cut_work = watch_cut_work(fleet, client)
+
+    server.power_off()
+    fleet.wait(PERIOD_S + 30)
+    server.power_on()
+    fleet.until("the server is back", lambda: server.serves("db"))
+
+    assert cut_work <= {"web"}
+    assert_working(fleet, client)

@@ -112,6 +112,7 @@ class PauseRequest(Struct, frozen=True, kw_only=True):
     clients: tuple[str, ...]
     stopped: tuple[str, ...] = ()
     workers: tuple[str, ...] = ()
+    awaits_jobs: bool = True
 
 
 class PauseReply(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -100,9 +100,10 @@ class DataKeeper(HostPart, DataGuard):
             return self.projects.admit(service)
         return self.find(name).admit(prepared, config)
 
-    def prepare_restart(self, service: Service) -> str:
-        name = self.find_name(service)
-        return "" if name is None else self.find(name).planned_restart.prepare(service)
+    def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:
+        if (name := self.find_name(service)) is None:
+            return ""
+        return self.find(name).planned_restart.prepare(service, is_reboot=is_reboot)
 
     def before_stop(self, service: Service) -> None:
         if (name := self.find_name(service)) is None:

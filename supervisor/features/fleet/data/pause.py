@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -102,10 +102,12 @@ class ClientPause:
             yield
 
     @asynccontextmanager
-    async def hold_workers(self, say: ProgressCallback) -> AsyncIterator[None]:
+    async def hold_workers(
+        self, say: ProgressCallback, *, awaits_jobs: bool
+    ) -> AsyncIterator[None]:
         """Keep the clients' jobs and workers stopped during the block, or raise before it."""
         clients = tuple(_list_clients(self._read_view()))
-        request = PauseRequest(token=secrets.token_hex(8), clients=clients)
+        request = PauseRequest(token=secrets.token_hex(8), clients=clients, awaits_jobs=awaits_jobs)
         async with self._publishing():
             await self._send(request, JOB_WAIT_S, say, needs_replies=False)
             request = replace(request, workers=clients)
@@ -194,7 +196,9 @@ def _list_instances(view: RingView, request: PauseRequest) -> list[ClientInstanc
 
 def _is_busy(instance: ClientInstance, request: PauseRequest) -> bool:
     reply = instance.reply
-    if reply is None or reply.job or reply.runs_release_hook:
+    if reply is None:
+        return True
+    if request.awaits_jobs and (reply.job or reply.runs_release_hook):
         return True
     if instance.service in request.workers and reply.has_workers:
         return True
@@ -231,11 +235,12 @@ class PausedClient:
 
     def __init__(self) -> None:
         self._awaited_until: dict[str, float] = {}  # By server, for those that have stopped it.
+        self._workers_until: dict[str, float] = {}  # The same for those that stop its workers.
         self._tokens: tuple[str, ...] = ()
 
     @property
     def is_active(self) -> bool:
-        return bool(self._tokens or self._awaited_until)
+        return bool(self._tokens or self._awaited_until or self._workers_until)
 
     @property
     def obstacle(self) -> DataObstacle | None:
@@ -264,7 +269,7 @@ class PausedClient:
     def update(self, view: RingView, service: Service | None) -> None:
         """Follow the servers' requests. The caller stops the service if there is an obstacle."""
         if service is None:
-            self._awaited_until, self._tokens = {}, ()
+            self._awaited_until, self._workers_until, self._tokens = {}, {}, ()
             return
         bound = {bind.group.partition(".")[0] for bind in service.spec.binds}
         # The server's host also awaits a client whose bind has yet to be rolled out.
@@ -282,8 +287,21 @@ class PausedClient:
                 del self._awaited_until[name]
         if not list_running_jobs(service):  # An operator may have started a run meanwhile.
             self._awaited_until |= dict.fromkeys(stopping, clock.now() + RETURN_S)
+        self._follow_worker_requests(view, requests, bound)
         service.set_job_hold(JobHold.PAUSED, is_held=self.is_active)
-        service.set_workers_paused(any(view.name in item.workers for item in requests.values()))
+        service.set_workers_paused(bool(self._workers_until))
+
+    def _follow_worker_requests(
+        self, view: RingView, requests: Mapping[str, PauseRequest], bound: Collection[str]
+    ) -> None:
+        """Keep the workers stopped until a server is back. A rebooting host has no request."""
+        for name, deadline in list(self._workers_until.items()):
+            is_serving = view.host.census.serving_members(view.view_other(name).group)
+            if is_serving or name not in bound or clock.now() >= deadline:
+                del self._workers_until[name]
+        for name, request in requests.items():
+            if view.name in request.workers:
+                self._workers_until[name] = clock.now() + RETURN_S
 
     def _read_requests(self, view: RingView, servers: Collection[str]) -> dict[str, PauseRequest]:
         requests = {}

@@ -1,4 +1,4 @@
-"""Let the clients' jobs and workers finish before a rollout restarts the server that they use.
+"""Let the clients' jobs and workers finish before a rollout or a reboot stops their server.
 
 A restart closes the connections of a group's leader or only member, which would fail a running job
 or task. The clients' main processes keep serving, because their requests are short and a stop would
@@ -8,6 +8,7 @@ cost more of them. pause.py has the requests and replies.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from supervisor.api.host import Host
@@ -29,24 +30,28 @@ class PlannedRestart:
         self._is_paused = False
         self._wait_reason = ""
 
-    def prepare(self, service: Service) -> str:
+    def prepare(self, service: Service, *, is_reboot: bool) -> str:
         """Pause the clients if necessary, and return why the restart must still wait, or ""."""
-        if self._is_paused or not (self._closes_connections(service) and self._pause.has_clients):
+        if self._is_paused or not self._is_irreplaceable(service) or not self._pause.has_clients:
             return ""
-        self._activity.ensure(service.run.process.start_id, lambda: self._hold(service))
+        if service.overlap.can_start_alongside and not is_reboot:
+            return ""
+        # A reboot has already waited for the jobs, for as long as the operator has allowed.
+        hold = partial(self._hold, service, awaits_jobs=not is_reboot)
+        self._activity.ensure((service.run.process.start_id, is_reboot), hold)
         return self._activity.problem or self._wait_reason or "pausing the clients' work"
 
     def cancel(self) -> None:
         self._activity.cancel()
 
-    def _closes_connections(self, service: Service) -> bool:
-        if not service.serving or service.overlap.can_start_alongside:
+    def _is_irreplaceable(self, service: Service) -> bool:
+        if not service.serving:
             return False
         members = self._host.census.serving_members(service.spec.service_group)
         has_peer = any(member.sys.member_id != self._host.sys.member_id for member in members)
         return service.handover.is_leader or not has_peer
 
-    async def _hold(self, service: Service) -> None:
+    async def _hold(self, service: Service, *, awaits_jobs: bool) -> None:
         start_id = service.run.process.start_id
 
         def has_begun() -> bool:
@@ -59,7 +64,7 @@ class PlannedRestart:
             return has_successor or service.machine.state is ServiceState.READY
 
         try:
-            async with self._pause.hold_workers(self._report_wait):
+            async with self._pause.hold_workers(self._report_wait, awaits_jobs=awaits_jobs):
                 self._is_paused = True
                 self._wake()
                 await self._host.changed.wait_until(has_begun, BEGIN_S)
