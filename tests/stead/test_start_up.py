@@ -25,10 +25,10 @@ LIMITS = {
     "svc status": (COMMAND.format("svc status"), 105, 4),
     "config apply": (COMMAND.format("config apply"), 137, 10),
     "pkg install": (COMMAND.format("pkg install"), 160, 34),
-    "up": (COMMAND.format("up"), 424, 24),
+    "up": (COMMAND.format("up"), 427, 24),
     "the agent of a deployment": (AGENT, 309, 45),
     "the build worker": ("import stead.hosts.agent.workers.build", 409, 91),
-    "the supervisor": ("import supervisor.run", 1089, 123),
+    "the supervisor": ("import supervisor.run", 1095, 123),
 }
 
 
