@@ -188,6 +188,7 @@ class Ring:
         self.documents_changed = ChangeCondition()
         self._write_queue = Backlog()
         self._failed_writes = Backlog()  # These are queued again at the next periodic check.
+        self._records_being_written: tuple[Record, ...] = ()  # A stop may cancel their write.
         # A queued document that this host has already saved to disk, because it was committed
         # locally.
         self._last_committed: Record | None = None
@@ -449,7 +450,7 @@ class Ring:
             await driver.close()
         self._save_members()
         # The records stay queued, because a host that has left the ring may keep running.
-        for record in (*self._write_queue, *self._failed_writes):
+        for record in (*self._records_being_written, *self._write_queue, *self._failed_writes):
             self._record_disk_result(
                 await asyncio.to_thread(capture_storage_error, self.store.write, record)
             )
@@ -808,9 +809,11 @@ class Ring:
             record = await self._write_queue.get()
             disk_error = ""
             if record is not self._last_committed:
+                self._records_being_written = (record,)
                 disk_error = await asyncio.to_thread(
                     capture_storage_error, self.store.write, record
                 )
+                self._records_being_written = ()
             self._record_disk_result(disk_error)
             if disk_error:
                 self._failed_writes.put(record)

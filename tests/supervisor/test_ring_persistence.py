@@ -365,3 +365,23 @@ async def test_a_document_that_arrived_during_a_disk_failure_is_stored_afterward
         obstacle.unlink()
         await until_async("the document is stored", lambda: list_stored_revisions(host) == [1])
         await host.ring.close()
+
+
+@pytest.mark.asyncio
+async def test_a_stop_stores_the_record_whose_write_has_not_got_a_thread(tmp_path, monkeypatch):
+    has_begun, to_thread = asyncio.Event(), asyncio.to_thread
+
+    async def starve_first_write(work, *arguments):
+        if arguments[-1:] == (record,) and not has_begun.is_set():
+            has_begun.set()
+            await asyncio.Future()
+        return await to_thread(work, *arguments)
+
+    record = make_record(1)
+    async with task_group() as tasks:
+        host = await InProcessMember(tmp_path, tasks).start()
+        monkeypatch.setattr(asyncio, "to_thread", starve_first_write)
+        host.ring.driver.execute_effects([RecordAccepted(record)])
+        await has_begun.wait()
+        await host.ring.close()
+    assert list_stored_revisions(host) == [1]
