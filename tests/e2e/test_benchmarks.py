@@ -32,7 +32,7 @@ PARSE_ONLY_COMMANDS = (
     "benchmarks/bundle.py",
     "benchmarks/failover.py",
     "benchmarks/fleet_apply.py",
-    "benchmarks/idle_deployment.py",
+    "benchmarks/idle_deployment.py --pairs 3",
     "benchmarks/idle_host.py",
     "benchmarks/large/environment_update.py",
     "benchmarks/large/image_conversion.py",
