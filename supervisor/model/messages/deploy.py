@@ -183,6 +183,8 @@ class RolloutCommand[Reply](GroupRequest[Reply], kw_only=True):
     why: str = ""
     wait_s: Duration = 0
     awaits_trial: bool = False  # Whether to watch the members for failures after a rollback.
+    # If set, refuse unless this is the ID of the group's last rollout. "" stands for no rollout.
+    expected_rollout: str | UnsetType = UNSET
 
 
 class RolloutProposal[Reply](RolloutCommand[Reply], kw_only=True):
@@ -219,7 +221,6 @@ class RetryRollout(RolloutCommand[RolloutStatus], tag="deploy retry"):
 
 class RollBack(RolloutCommand[RolloutStatus], tag="deploy rollback"):
     policy: dict[str, object] | None = None
-    expected_rollout: str | UnsetType = UNSET  # If set, refuse unless this is the last rollout.
 
 
 class SkipHost(RolloutCommand[RolloutStatus], tag="deploy skip"):
@@ -249,3 +250,5 @@ class UnfreezeRollouts(Request[FreezeStatus], tag="deploy lift"):
     required_role = OperatorRole.OPERATE
     group: str | None = None
     operator_reason: str = field(name="why", default="")
+    # If set, refuse unless this is the freeze's description, as in `RolloutStatus`.
+    expected_freeze: str | UnsetType = UNSET

@@ -19,6 +19,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from hart.ident import Ident
 from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, FormatError, NotFoundError, ServiceError
@@ -131,6 +133,21 @@ def require_open_rollout(host: Host, group: ServiceGroup) -> Rollout:
     return rollout
 
 
+def refuse_unexpected_rollout(
+    host: Host, group: ServiceGroup, request: RolloutCommand[RolloutStatus]
+) -> None:
+    """Raise ConflictError if the request was confirmed for another rollout than the last one."""
+    rollout = host.rollouts.get_rollout(group)
+    if request.expected_rollout in (UNSET, rollout.id if rollout is not None else ""):
+        return
+    author = f" by {rollout.author}" if rollout is not None else ""
+    raise ConflictError(
+        str(group),
+        f"was changed{author} in the meantime; nothing was done",
+        next=f"stead rollout status {group}",
+    )
+
+
 # Showing rollouts
 
 
@@ -206,6 +223,7 @@ async def propose_rollout(
     If the request is urgent and a rollout to the same target is in progress, expedite that rollout
     instead.
     """
+    refuse_unexpected_rollout(host, group, request)
     config = request.config
     # A callback that stores the submitted values again and returns their version.
     store_again = None
@@ -315,6 +333,7 @@ async def write_command(
     """Write a new revision of an open rollout."""
     group = resolve_group(host, request.group)
     rollout = require_open_rollout(host, group)
+    refuse_unexpected_rollout(host, group, request)
     message = append_reason(host, f"{verb} by {format_author(host, request)}", request.why)
     updated = await host.proposer.write_command(
         rollout, lambda latest: latest.with_command(message, **changes)
@@ -371,6 +390,7 @@ async def cancel(
     group = resolve_group(host, request.group)
     await host.proposer.wait_for_concurrent_close(group, if_done=True)
     rollout = require_open_rollout(host, group)
+    refuse_unexpected_rollout(host, group, request)
     if (queued_request := await host.proposer.queue.drop(group)) is not None:
         say(
             f"also cancelled the queued rollout of {queued_request.target} by "
@@ -419,12 +439,7 @@ async def rollback(host: Host, request: RollBack, say: ProgressCallback) -> Roll
     group = resolve_group(host, request.group)
     await host.proposer.wait_for_concurrent_close(group, if_done=True)
     rollout = require_rollout(host, group)
-    if request.expected_rollout and request.expected_rollout != rollout.id:
-        raise ConflictError(
-            str(group),
-            f"was changed by {rollout.author} in the meantime; nothing was rolled back",
-            next=f"stead rollout status {group}",
-        )
+    refuse_unexpected_rollout(host, group, request)
     if rollout.open:
         return await cancel(host, request, say)
     last_good_state = _require_state_to_restore(host, group, rollout)
@@ -479,6 +494,7 @@ async def retry(host: Host, request: RetryRollout, say: ProgressCallback) -> Rol
     """
     group = resolve_group(host, request.group)
     rollout = require_rollout(host, group)
+    refuse_unexpected_rollout(host, group, request)
     refuse_new_secret_references(host, group, rollout.target.config_id, request)
     if rollout.open and host.rollouts.get_if_rolling_back(group) is None:
         retried = await write_command(
@@ -517,6 +533,7 @@ async def skip(host: Host, request: SkipHost, _: ProgressCallback) -> RolloutSta
     """
     group = resolve_group(host, request.group)
     rollout = require_open_rollout(host, group)
+    refuse_unexpected_rollout(host, group, request)
     member = find_member(rollout, request.host)
     reason = append_reason(host, f"by {format_author(host, request)}", request.why)
     if len(rollout.roster) == 1:
@@ -628,6 +645,13 @@ async def unfreeze_rollouts(
         raise NotFoundError(
             f"{group or 'the ring'}",
             f"is not frozen{ring_freeze_hint}",
+            next="stead rollout status",
+        )
+    current_freeze = describe_freeze(host.records, group or ANY_GROUP, clock.wall())
+    if request.expected_freeze not in (UNSET, current_freeze):
+        raise ConflictError(
+            f"the freeze of {group or 'the ring'}",
+            "was changed in the meantime; nothing was done",
             next="stead rollout status",
         )
     await host.ring.put(key, None, expect=None, requested=True)
