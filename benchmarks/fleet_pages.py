@@ -31,9 +31,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from supervisor.features.metrics.core.spans import SAMPLE_S
-from supervisor.features.web_base.context import COOKIE
 from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import FakeHost
+from tests.support.gateway.pages import build_session_cookies
 from tests.support.gateway.running_gateway import serve_gateway, url
 from tests.support.ring.large_ring import add_fake_members, write_sample_metrics
 
@@ -60,7 +60,7 @@ async def measure(members: int, services: int, *, profile: bool) -> None:
             write_sample_metrics(
                 host.settings.metrics_path, [f"app-{number}.default" for number in range(services)]
             )
-            cookie = {COOKIE: create_operator_token(host)}
+            cookie = build_session_cookies(gateway, create_operator_token(host))
             host.census  # noqa: B018  Build the census, as the first announcement would.
             async with aiohttp.ClientSession(
                 cookies=cookie,

@@ -54,6 +54,7 @@ SUITES = {
         dist="load",
     ),
     "builder": Suite(("builder", "hart", "images"), workers=3),
+    "browser": Suite(("browser",), workers=2, dist="load"),
     "depot": Suite(("depot",)),
     "supervisor": Suite(
         (

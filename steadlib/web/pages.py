@@ -24,7 +24,8 @@ HERE: Final = Path(__file__).parent
 STATIC: Final = {
     "stead.css": "text/css",
     "stead.js": "text/javascript",
-    # Unmodified htmx 2.0.11. Its licence (Zero-Clause BSD) has no conditions.
+    "live.js": "text/javascript",
+    # Unmodified htmx 4.0.2. Its licence (Zero-Clause BSD) has no conditions.
     "htmx.min.js": "text/javascript",
     "icon.svg": "image/svg+xml",
 }

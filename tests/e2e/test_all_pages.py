@@ -7,6 +7,7 @@ itself.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlencode
@@ -58,8 +59,10 @@ def test_every_page_template_has_a_url_to_check() -> None:
     page_templates = {
         template.stem
         for template in templates
-        if '{% extends "fleet.html" %}' in template.read_text()
+        if re.search(r'{% extends "(fleet|live_page).html" %}', template.read_text())
     }
+    # The first is a layout. The second needs a lost host, so tests/browser/ checks it.
+    page_templates -= {"live_page", "silent_service"}
     assert page_templates == {name.partition("-")[0] for name in PAGE_URLS}
 
 
@@ -200,7 +203,9 @@ async def test_all_pages_fit_are_accessible_and_work_by_keyboard_without_scripts
             f"http://127.0.0.1:{cluster.gateways[-1]}", scripts=scripts, expected="status of 404"
         ) as page:
             # Disable live updates, so that the page does not change during the checks.
-            await page.route("**/live", lambda route: route.fulfill(status=204))
+            await page.route(
+                "**/live.js*", lambda route: route.fulfill(content_type="text/javascript")
+            )
             await sign_in(page, token)
             if not scripts:
                 await assert_failures_are_prominent(page)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
@@ -26,31 +26,47 @@ CHROMIUM_ARGUMENTS = (
 
 @asynccontextmanager
 async def browser_page(
-    url: str, *, width: int = 1200, scripts: bool = True, expected: str = ""
+    url: str,
+    *,
+    width: int = 1200,
+    scripts: bool = True,
+    expected: str = "",
+    other_sites: Sequence[str] = (),
+    trusted_key: str = "",
 ) -> AsyncIterator[Page]:
     """Yield a blank page whose base URL is `url`.
 
     On exit, assert that the page logged no errors and sent no requests to other sites. Errors that
-    contain the text `expected` are ignored.
+    contain the text `expected` are ignored, and so are requests to the URLs in `other_sites`.
+    `trusted_key` is the Base64 SHA-256 hash of the public key of a certificate to accept.
     """
     from playwright.async_api import (
         async_playwright,  # Imported lazily, so that it does not slow down the fast tests.
     )
 
     errors = list[str]()
+    arguments = [*CHROMIUM_ARGUMENTS]
+    if trusted_key:
+        arguments.append(f"--ignore-certificate-errors-spki-list={trusted_key}")
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(
-            executable_path=CHROMIUM, args=CHROMIUM_ARGUMENTS
-        )
+        browser = await playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
         try:
-            yield await _open_page(browser, url, width, errors, scripts=scripts)
+            yield await _open_page(
+                browser, url, width, errors, scripts=scripts, other_sites=other_sites
+            )
         finally:
             await browser.close()
     assert not [error for error in errors if not (expected and expected in error)], errors
 
 
 async def _open_page(
-    browser: Browser, url: str, width: int, errors: list[str], *, scripts: bool
+    browser: Browser,
+    url: str,
+    width: int,
+    errors: list[str],
+    *,
+    scripts: bool,
+    other_sites: Sequence[str],
 ) -> Page:
     context = await browser.new_context(
         base_url=url, viewport={"width": width, "height": 900}, java_script_enabled=scripts
@@ -64,7 +80,7 @@ async def _open_page(
         "request",
         lambda request: (
             None
-            if request.url.startswith((url, "data:"))
+            if request.url.startswith((url, "data:", *other_sites))
             else errors.append(f"external request to {request.url}")
         ),
     )

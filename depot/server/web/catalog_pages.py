@@ -15,6 +15,7 @@ from depot.server.database.sqlite_reader import SqliteReader
 from hart.ident import Ident
 from hart.keys.cache import parse_key
 from hart.version import ident_key
+from steadlib.errors import FormatError
 
 PAGE_SIZE: Final = 25  # The number of rows per page.
 # The number of releases scanned for each package in the list of recent packages.
@@ -100,10 +101,13 @@ def find_newest(reader: SqliteReader, ident: Ident, target: str | None = None) -
     # `get_latest_release` skips yanked releases, but this query includes them.
     fallback_query = f"""
         SELECT p.ident, p.target FROM packages p
-        WHERE p.origin = ? AND p.name = ?{visibility_sql}
+        WHERE p.origin = ? AND p.name = ? AND substr(p.ident || '/', 1, ?) = ?{visibility_sql}
         ORDER BY p.sort_key DESC LIMIT 1
     """  # noqa: S608
-    row = reader.fetch_one(fallback_query, ident.origin, ident.name, *visibility_params)
+    prefix = f"{ident}/"  # This selects the version and the release, if the ident has them.
+    row = reader.fetch_one(
+        fallback_query, ident.origin, ident.name, len(prefix), prefix, *visibility_params
+    )
     return reader.get_package(Ident.parse(row["ident"]), row["target"]) if row else None
 
 
@@ -112,26 +116,32 @@ def list_names(
 ) -> tuple[list[PackageSummary], int]:
     """Return one page of matching package names and the total number of matches."""
     page = reader.list_packages(query, start=start, count=PAGE_SIZE)
-    results = []
-    for row in page.rows:
-        package = find_newest(reader, Ident(row.origin, row.name))
-        # A notice about a whole package is a deprecation. A notice about one release is a yank.
-        is_deprecated = (
-            reader.fetch_one(
-                "SELECT 1 FROM package_notices WHERE ident = ?", f"{row.origin}/{row.name}"
-            )
-            is not None
-        )
-        results.append(
-            PackageSummary(
-                row.origin,
-                row.name,
-                package,
-                parse_manifest(package.artifact.manifest if package else ""),
-                is_deprecated,
-            )
-        )
-    return results, page.total
+    return [_summarize(reader, Ident(row.origin, row.name)) for row in page.rows], page.total
+
+
+def find_by_version(reader: SqliteReader, text: str) -> PackageSummary | None:
+    """Return the match for a search text of the form `ORIGIN/NAME/VERSION[/RELEASE]`, if any."""
+    try:
+        ident = Ident.parse(text)
+    except FormatError:
+        return None
+    if ident.version is None:
+        return None
+    summary = _summarize(reader, ident)
+    return summary if summary.newest is not None else None
+
+
+def _summarize(reader: SqliteReader, ident: Ident) -> PackageSummary:
+    package = find_newest(reader, ident)
+    # A notice about a whole package is a deprecation. A notice about one release is a yank.
+    notice = reader.fetch_one("SELECT 1 FROM package_notices WHERE ident = ?", str(ident.family))
+    return PackageSummary(
+        ident.origin,
+        ident.name,
+        package,
+        parse_manifest(package.artifact.manifest if package else ""),
+        deprecated=notice is not None,
+    )
 
 
 def list_recent(reader: SqliteReader, count: int) -> list[Package]:

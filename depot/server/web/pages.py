@@ -239,7 +239,9 @@ async def search(context: RequestContext) -> web.Response:
     related: list[catalog_pages.PackageSummary] = []
     total = 0
     suggestion = ""
-    if terms:
+    if exact := await context.read(lambda reader: catalog_pages.find_by_version(reader, text)):
+        hits, total, start = [exact], 1, 0
+    elif terms:
         hits, total = await context.read(
             lambda reader: catalog_pages.list_names(
                 reader, PackageQuery(search_terms=terms, distinct=True), start
@@ -352,6 +354,16 @@ async def show_package(context: RequestContext) -> web.Response:
     )
 
 
+async def show_version(context: RequestContext) -> web.Response:
+    """Redirect to the release that represents a version."""
+    ident = context.ident()
+    package = context.require_published(
+        await context.read(lambda reader: catalog_pages.find_newest(reader, ident))
+    )
+    location = f"{get_page_prefix(context.depot.prefix)}/pkgs/{quote(str(package.ident))}"
+    return web.Response(status=303, headers={"Location": location, "Cache-Control": "no-store"})
+
+
 async def show_release(context: RequestContext) -> web.Response:
     package, targets = await _get_release(context)
     role = await get_user_role(context, package.ident.origin)
@@ -448,6 +460,7 @@ PAGES: Final[dict[str, PageHandler]] = {
     "/static/{name}": serve_static,
     "/origins/{origin}": show_origin,
     "/pkgs/{origin}/{name}": show_package,
+    "/pkgs/{origin}/{name}/{version}": show_version,
     "/pkgs/{origin}/{name}/{version}/{release}": show_release,
     "/pkgs/{origin}/{name}/{version}/{release}/files": show_files,
 }

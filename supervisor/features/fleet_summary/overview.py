@@ -10,7 +10,7 @@ counts as reachable up to `SUSPECT`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -98,10 +98,15 @@ class HostFilter(Struct, frozen=True, kw_only=True):
     zone: str = ""
     needs_attention: bool = False
 
-    def matches(self, host: HostSummary) -> bool:
+    def matches(self, host: HostSummary, flagged: Container[MemberId] = ()) -> bool:
+        """Return whether to list a host. The `flagged` hosts need attention at any level."""
         if self.zone and host.zone != self.zone:
             return False
-        if self.needs_attention and host.level >= StatusLevel.WELL:
+        if (
+            self.needs_attention
+            and host.level >= StatusLevel.WELL
+            and host.member.id not in flagged
+        ):
             return False
         if not self.text:
             return True

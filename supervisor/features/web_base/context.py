@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
-from collections.abc import AsyncGenerator, Mapping
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
-from steadlib.errors import DeniedError
+from steadlib.errors import DeniedError, UnavailableError
 from steadlib.messages import to_plain
 from supervisor.api.commands.deploy_view import resolve_group
+from supervisor.base.control.client import ignore
 from supervisor.base.control.messages import GroupRequest, OperatorRole, Request
 from supervisor.model.messages.remote import RemoteCall
 from supervisor.ring.remote_commands.operators import OperatorToken
@@ -21,11 +23,13 @@ from supervisor.ring.remote_commands.signed_access import is_for_tokens
 if TYPE_CHECKING:
     from supervisor.api.host import Host
 
-# This must differ from the depot's cookie name, because browsers send a cookie to every port of a
-# host.
-COOKIE: Final = "stead_operator"
 PAGE_SIZE: Final = 100  # The number of rows per page.
 HOSTS_TRIED: Final = 3  # The number of hosts to try in turn until one responds.
+# How long a page waits for a host. Meanwhile it occupies one of the browser's six connections.
+HOST_TIMEOUT_S: Final = 4.0
+# Another host denies a new session until gossip has brought it, so a denied request is repeated.
+SESSION_RETRIES: Final = 8
+SESSION_RETRY_S: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +53,12 @@ class PageContext:
         call = RemoteCall(
             token=self.token, on=on, id=call_id or secrets.token_hex(16), request=to_plain(request)
         )
-        return await self.host.remote.dispatch(call, lambda _: None)
+        is_for_other_host = on not in ("", self.host.sys.member_id)
+        for _ in range(SESSION_RETRIES if is_for_other_host else 0):
+            with suppress(DeniedError):
+                return await self.host.remote.dispatch(call, ignore)
+            await asyncio.sleep(SESSION_RETRY_S)
+        return await self.host.remote.dispatch(call, ignore)
 
     async def stream_reply(self, request: Request[None], *, on: str) -> AsyncGenerator[object]:
         """Yield the parts of a streamed reply.
@@ -61,6 +70,11 @@ class PageContext:
             async with aclosing(stream):
                 async for part in stream:
                     yield part
+
+    @property
+    def is_refresh(self) -> bool:
+        """Whether a page that is already open has sent the request."""
+        return "HX-Request" in self.request.headers
 
     def query(self, name: str, default: str = "") -> str:
         return self.request.query.get(name, default).strip()
@@ -83,9 +97,32 @@ class PageContext:
         return host.sys.member_id
 
 
+@asynccontextmanager
+async def limit_wait(hostname: str) -> AsyncIterator[None]:
+    """Raise UnavailableError if the block's requests to a host take too long."""
+    try:
+        async with asyncio.timeout(HOST_TIMEOUT_S):
+            yield
+    except TimeoutError:
+        raise UnavailableError(
+            f"host {hostname}",
+            f"did not respond within {HOST_TIMEOUT_S:g} s",
+            next="stead ring members",
+        ) from None
+
+
+def build_cookie_name(authority: str) -> str:
+    """Return the name of the session cookie for a `HOST[:PORT]` in the browser's address bar.
+
+    Browsers send a cookie to every port of a host, where other rings or a depot may be listening.
+    """
+    port = parse_number(authority.rpartition(":")[2])
+    return f"stead_operator_{port}" if port else "stead_operator"
+
+
 def get_session(host: Host, request: web.BaseRequest) -> tuple[str, OperatorToken] | None:
     """Return the session cookie's token and its operator, or None if not signed in."""
-    token = request.cookies.get(COOKIE, "")
+    token = request.cookies.get(build_cookie_name(request.host), "")
     try:
         return token, host.remote.get_operator(token)
     except DeniedError:

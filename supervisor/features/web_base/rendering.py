@@ -14,6 +14,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from aiohttp import web
 from markupsafe import Markup, escape
 
@@ -95,8 +96,8 @@ def format_hostnames(hostnames: Sequence[str]) -> str:
 
 
 def as_json(value: object) -> str:
-    """Format a configuration value as JSON, or as "none" if it is unset."""
-    return "none" if value is None else json.dumps(value, ensure_ascii=False)
+    """Format a value of a group's configuration as JSON. None means that the group sets none."""
+    return "(package default)" if value is None else json.dumps(value, ensure_ascii=False)
 
 
 def format_relative_time(stamp: str, now_us: int) -> str:
@@ -106,9 +107,17 @@ def format_relative_time(stamp: str, now_us: int) -> str:
 
 def render_page(template: str, values: Mapping[str, object], status: int = 200) -> web.Response:
     text = _load_templates().render(template, {"now_us": round(clock.wall() * 1e6), **values})
-    response = web.Response(
-        text=text, status=status, content_type="text/html", headers={**HEADERS, "Server": "stead"}
-    )
+    return _build_response(text, "text/html", status)
+
+
+def render_json(value: object) -> web.Response:
+    return _build_response(msgspec.json.encode(value).decode(), "application/json", 200)
+
+
+def _build_response(text: str, content_type: str, status: int) -> web.Response:
+    # The Back button would show a stored page as if it were current, with any secret in its forms.
+    headers = {**HEADERS, "Cache-Control": "no-store", "Server": "stead"}
+    response = web.Response(text=text, status=status, content_type=content_type, headers=headers)
     response.force_close()
     return response
 

@@ -2,6 +2,9 @@
 
 A form names the affected hosts in both its confirmation prompt and its result. Each form has an ID,
 so submitting it twice runs the command only once.
+
+A confirmation can stay open while the ring changes. If a command's effect depends on the state that
+the prompt has described, the form names that state, and the supervisor refuses any other.
 """
 
 from __future__ import annotations
@@ -46,42 +49,45 @@ class PageAction(Struct, frozen=True):
 
 SERVICE_FIELDS: Final = ("name",)
 GROUP_FIELDS: Final = ("group",)
+ROLLOUT_FIELDS: Final = ("group", "expected_rollout")
 ACTIONS: Final[Mapping[str, PageAction]] = {
     "start": PageAction(StartService, SERVICE_FIELDS, "{name} is starting"),
     "stop": PageAction(StopService, SERVICE_FIELDS, "{name} is stopping"),
     "restart": PageAction(RestartService, SERVICE_FIELDS, "{name} is restarting"),
     "run": PageAction(RunOnce, ("ident", "id"), "a run of {ident} was started"),
     "update": PageAction(
-        StartRollout, (*GROUP_FIELDS, "release"), "the rollout of {group} has started"
+        StartRollout, (*ROLLOUT_FIELDS, "release"), "the rollout of {group} has started"
     ),
-    "pause": PageAction(PauseRollout, GROUP_FIELDS, "the rollout of {group} is paused"),
-    "resume": PageAction(ResumeRollout, GROUP_FIELDS, "the rollout of {group} has resumed"),
+    "pause": PageAction(PauseRollout, ROLLOUT_FIELDS, "the rollout of {group} is paused"),
+    "resume": PageAction(ResumeRollout, ROLLOUT_FIELDS, "the rollout of {group} has resumed"),
     "abort": PageAction(
         AbortRollout,
-        GROUP_FIELDS,
+        ROLLOUT_FIELDS,
         "the rollout of {group} is cancelled, and updated hosts are rolling back",
     ),
-    "retry": PageAction(RetryRollout, GROUP_FIELDS, "the rollout of {group} is being retried"),
-    "rollback": PageAction(RollBack, GROUP_FIELDS, "{group} is rolling back"),
+    "retry": PageAction(RetryRollout, ROLLOUT_FIELDS, "the rollout of {group} is being retried"),
+    "rollback": PageAction(RollBack, ROLLOUT_FIELDS, "{group} is rolling back"),
     # A project's rollout may have updated all hosts at once, which is not safe to repeat.
     "project rollback": PageAction(
         RollBack,
-        (*GROUP_FIELDS, "expected_rollout"),
+        ROLLOUT_FIELDS,
         "{group} is rolling back",
         {"policy": {"max_unavailable": "1", "traffic_check": "off"}},
     ),
     "skip": PageAction(
-        SkipHost, (*GROUP_FIELDS, "host"), "the rollout of {group} continues without {host}"
+        SkipHost, (*ROLLOUT_FIELDS, "host"), "the rollout of {group} continues without {host}"
     ),
     "freeze": PageAction(FreezeRollouts, GROUP_FIELDS, "{group} is frozen"),
-    "unfreeze": PageAction(UnfreezeRollouts, GROUP_FIELDS, "{group} is no longer frozen"),
+    "unfreeze": PageAction(
+        UnfreezeRollouts, (*GROUP_FIELDS, "expected_freeze"), "{group} is no longer frozen"
+    ),
     "silence": PageAction(
         AddSilence, ("matchers", "for_s"), "notifications for the incident are silenced"
     ),
     "unsilence": PageAction(RemoveSilence, ("silence",), "the silence was removed"),
     "revert": PageAction(
         RevertConfig,
-        (*GROUP_FIELDS, "version"),
+        (*GROUP_FIELDS, "version", "expect"),
         "the configuration of {group} is reverted to version {version}",
     ),
     "restore": PageAction(
@@ -90,11 +96,11 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
         "the restore has started",
     ),
 }
-# `for_s` is a duration in seconds. The flags, `at`, `digest` and `without` are the options of a
-# rollout restore (see `StartRestore`).
-NUMBER_FIELDS: Final = frozenset({"version", "for_s"})
+# `for_s` is a duration in seconds, and `expect` is the current version of a configuration. The
+# flags, `at`, `digest` and `without` are the options of a rollout restore (see `StartRestore`).
+NUMBER_FIELDS: Final = frozenset({"version", "expect", "for_s"})
 FLAG_FIELDS: Final = frozenset({"now", "despite", "undo"})
-OPTIONAL_FIELDS: Final = frozenset({"release", "groups", "without", *FLAG_FIELDS})
+OPTIONAL_FIELDS: Final = frozenset({"groups", "without", *FLAG_FIELDS})
 
 
 def parse_action_form(form: Mapping[str, str]) -> tuple[Request[Any], str]:
@@ -106,6 +112,9 @@ def parse_action_form(form: Mapping[str, str]) -> tuple[Request[Any], str]:
     fields: dict[str, object] = {"wait_s": 0, **action.fixed_fields}
     for name in action.fields:
         value = form.get(name, "")
+        if name == "expected_rollout" and name in form:  # It is empty before the first rollout.
+            fields[name] = value
+            continue
         if not value and name not in OPTIONAL_FIELDS:
             raise UsageError("form", f"is missing the field {name}", next="reload the page")
         if name in NUMBER_FIELDS:

@@ -4,6 +4,7 @@
   validates the change and applies it with `config apply`.
 - The form records the configuration on which it is based. If that configuration has changed,
   nothing is applied, and the form is shown again with the new values and the user's input.
+- Only edits that the user has previewed are applied. Later edits lead to another preview.
 - The page does not update live, so the user's input is never overwritten.
 - The page is never cached, because it may contain a secret that the user has just entered.
 """
@@ -61,17 +62,8 @@ class Draft(Struct, frozen=True, kw_only=True):
         """Read the edits from a submitted form.
 
         A key is edited if its `value:KEY` field does not match the digest in `was:KEY`, and reset
-        if `unset:KEY` is present. The apply button sends all edits in a single `draft` field
-        instead.
+        if `unset:KEY` is present.
         """
-        if "draft" in form:
-            with suppress(ValueError, TypeError, AttributeError, RecursionError):
-                typed, unset = json.loads(form["draft"])
-                return cls(
-                    entered_texts={str(key): str(text) for key, text in typed.items()},
-                    unset_keys=tuple(map(str, unset)),
-                )
-            raise UsageError("form", "contains an invalid draft", next="reload the page")
         texts = {
             name.removeprefix("value:"): text.replace("\r\n", "\n")
             for name, text in form.items()
@@ -86,6 +78,9 @@ class Draft(Struct, frozen=True, kw_only=True):
             ),
         )
 
+    def compute_digest(self) -> str:
+        return digest([self.entered_texts, self.unset_keys])
+
 
 def digest(value: object) -> str:
     return blake2b(json.dumps(value, sort_keys=True).encode(), digest_size=8).hexdigest()
@@ -97,12 +92,14 @@ async def handle_request(context: PageContext, group: str) -> web.Response:
         context.operator, {"command": "config apply"}, context.host.remote.roles
     )
     form = context.form
-    # Only the apply button sends `draft`. Its `id` is 32 hex digits that identify the command.
-    is_applying = "draft" in form
+    # Only the apply button sends `reviewed`, which is the digest of the draft in the preview. The
+    # `id` is 32 hex digits that identify the command.
+    is_applying = "reviewed" in form
     if is_applying and not re.fullmatch(r"[0-9a-f]{32}", form.get("id", "")):
         raise UsageError("form", "is missing the field id", next="reload the page")
     hostname, current_form = await _fetch_form(context, group)
     draft = Draft.from_form(form)
+    is_unreviewed = is_applying and form["reviewed"] != draft.compute_digest()
     # The field `seen` holds the digest of the configuration that the user was shown.
     current_digest = digest([current_form.expected_version, current_form.config])
     is_outdated = bool(form) and form.get("seen") != current_digest
@@ -120,7 +117,7 @@ async def handle_request(context: PageContext, group: str) -> web.Response:
                 next="check the current values below, then review the changes again",
             )
         if edit := _build_edit(draft, current_form.fields or [], current_form):
-            if is_applying:
+            if is_applying and not is_unreviewed:
                 return await _apply(context, group, current_form, edit)
             review = await _review(context, group, current_form, edit)
     except SteadError as caught_error:
@@ -131,14 +128,13 @@ async def handle_request(context: PageContext, group: str) -> web.Response:
         "seen": current_digest,
         "outdated": is_outdated,
         "review": review,
+        "unreviewed": is_unreviewed,
         "error": error,
     }
     status = 200
     if error is not None:
         status = 409 if isinstance(error, ConflictError) else 400
-    response = render_page("configuration.html", values, status)
-    response.headers["Cache-Control"] = "no-store"
-    return response
+    return render_page("configuration.html", values, status)
 
 
 def _build_form_values(
@@ -155,13 +151,11 @@ def _build_form_values(
         "present": current_form,
         "digest": digest,
         # A function that formats a value in full, without truncating it.
-        "whole": lambda value: "none" if value is None else format_inline_toml(value),
+        "whole": lambda value: "(not set)" if value is None else format_inline_toml(value),
         "declared": fields,  # The fields that the package's schema declares.
         "as_toml": not fields or context.query("as") == "toml",
         "text": format_config(_get_displayed_config(current_form)),
         "draft": draft,
-        # The apply button's `draft` field.
-        "carried": json.dumps([draft.entered_texts, draft.unset_keys]),
         "why": context.form.get("why", ""),  # The user's reason, for the history.
         "sent": bool(context.form),  # Whether the user has submitted the form.
     }

@@ -21,7 +21,6 @@ PAGE_SEGMENTS: Final = frozenset(
         "sign-in",
         "sign-out",
         "actions",
-        "live",
         "static",
     }
 )

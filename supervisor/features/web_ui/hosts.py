@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from steadlib.errors import InputError, NotFoundError
 from supervisor.base import clock
@@ -17,12 +17,52 @@ from supervisor.features.fleet_summary import overview
 from supervisor.features.fleet_summary.overview import HostLine, HostSummary
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.model.groups import facts
-from supervisor.model.groups.fact_view import read_host_fact
+from supervisor.model.groups.fact_view import read_group_rows, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
+from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.lock.core.membership import IDLE_FACT
 from supervisor.ring.status import member_row
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
+
+
+class IdleService(NamedTuple):
+    """A service that a host has loaded, but that is stopped or cannot start."""
+
+    group: ServiceGroup
+
+
+def list_idle_groups(host: Host) -> dict[str, list[ServiceGroup]]:
+    """Return the groups of the services that are loaded but not running, by member ID."""
+    candidates = set(host.records.find_members_with_fact(IDLE_FACT))
+    idle_groups = {}
+    for member in host.ring.members:
+        if member.id not in candidates or member.health is MemberHealth.DEPARTED:
+            continue
+        member_id = member.id.hex()
+        idle_groups[member_id] = [
+            row.group
+            for row in read_group_rows(host.records, member.id, IDLE_FACT, _parse_idle_fact)
+            if all(peer.sys.member_id != member_id for peer in host.census.members(row.group))
+        ]
+    return idle_groups
+
+
+def _parse_idle_fact(record: Record) -> list[IdleService]:
+    names = (record.body or b"").decode(errors="replace").split()
+    with suppress(InputError):
+        return [IdleService(ServiceGroup.parse(name)) for name in names]
+    return []
+
+
+def list_idle_hosts(host: Host) -> dict[str, list[str]]:
+    """Return the IDs of the hosts that have loaded a group but do not run it, by group."""
+    idle_hosts: dict[str, list[str]] = {}
+    for member_id, groups in list_idle_groups(host).items():
+        for group in groups:
+            idle_hosts.setdefault(str(group), []).append(member_id)
+    return idle_hosts
 
 
 def summarize_hosts(host: Host) -> list[HostSummary]:

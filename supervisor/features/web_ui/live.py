@@ -1,77 +1,97 @@
-"""Server-sent events for refreshing pages and following logs.
+"""Provide the new lines of a log to a page that follows it (see steadlib/web/static/live.js).
 
-A change event does not say what has changed. The browser reloads the page, so the operator's
-current permissions apply. Each stream ends after STREAM_LIFETIME_S seconds, and the browser then
-reconnects.
+Every line is delivered once. If more lines have arrived than a page can take, a marker says so.
 """
 
 from __future__ import annotations
 
-import asyncio
-import json
-from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
 
+import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from steadlib.cli.text_layout import SafeOutputDecoder
-from steadlib.errors import NotFoundError
-from supervisor.features.gateway.streaming_response import StreamingResponse
-from supervisor.model.messages.logs import GetLogs, LogQuery
+from steadlib.errors import NotFoundError, SteadError, UsageError
+from steadlib.web.pages import in_order
+from supervisor.features.web_base.context import PageContext, limit_wait
+from supervisor.features.web_base.rendering import LOG_TEXT_MAX, render_json
+from supervisor.features.web_ui.hosts import get_host_line
+from supervisor.features.web_ui.log_position import LogPosition, reaches_back, select_unread
+from supervisor.model.messages.logs import GetLogs, LogQuery, StreamedLine
 
-if TYPE_CHECKING:
-    from supervisor.features.web_base.context import PageContext
-
-# The lifetime of an event stream. The browser reconnects automatically.
-STREAM_LIFETIME_S: Final = 600.0
-LOG_LINES: Final = 200  # The number of log lines shown on a page.
-# The minimum interval between events, since a large rollout changes constantly.
-MIN_INTERVAL_S: Final = 1.0
-KEEPALIVE_S: Final = 15.0
-RETRY_LATER: Final = b"retry: 10000\n\n"  # The browser's reconnection delay, in milliseconds.
-HEADERS: Final = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
+LOG_LINES: Final = 200  # The number of log lines with which a page starts.
+# The numbers of lines to request in turn, until they include the last one that the page has shown.
+# A page cannot hold more than the largest number of short lines.
+WINDOW_SIZES: Final = (LOG_LINES, 1000, 5000)
+GAP_MARKER: Final = "[Some lines are omitted here. Filter or download the log to see them.]\n"
 
 
-async def stream_changes(context: PageContext) -> web.StreamResponse:
-    """Send an event whenever the state of the ring changes."""
-    response = await StreamingResponse.open(context.request, HEADERS)
-    changed = context.host.changed
-    change_count = changed.count
-    # The client has disconnected, or STREAM_LIFETIME_S has elapsed.
-    with suppress(ConnectionError, TimeoutError):
-        async with asyncio.timeout(STREAM_LIFETIME_S):
-            while True:
-                previous_count = change_count
-                change_count = await changed.wait_for_change_since(previous_count, KEEPALIVE_S)
-                if change_count != previous_count:
-                    await response.send(b"event: changed\ndata:\n\n")
-                else:
-                    await response.send(b": alive\n\n")  # A comment keeps the connection open.
-                await asyncio.sleep(MIN_INTERVAL_S)
-    return response
+class LogUpdate(Struct, frozen=True, kw_only=True):
+    """The response to a page's request for new lines.
 
-
-async def stream_log(context: PageContext, member: str, service: str) -> web.StreamResponse:
-    """Stream the last lines of a service's log, followed by new lines.
-
-    An error results in an HTTP error status, which stops the browser from reconnecting.
+    `unfinished` is a last line that has no line end yet, and replaces the previous such line. The
+    page passes `position` with its next request.
     """
-    stream = None
-    with suppress(NotFoundError):
-        stream = await context.call(
-            GetLogs(service, LogQuery(most=LOG_LINES, follow=True)), on=member
-        )
-    if not isinstance(stream, AsyncGenerator):  # There is no output yet.
-        response = await StreamingResponse.open(context.request, HEADERS)
-        await response.send(RETRY_LATER)
-        return response
-    async with aclosing(stream):
-        response = await StreamingResponse.open(context.request, HEADERS)
-        decoder = SafeOutputDecoder()
-        with suppress(ConnectionError, TimeoutError):
-            async with asyncio.timeout(STREAM_LIFETIME_S):
-                async for part in stream:
-                    text = "".join(decoder.feed(line.raw) for line in GetLogs.read_part(part))
-                    await response.send(f"event: lines\ndata: {json.dumps(text)}\n\n".encode())
-    return response
+
+    text: str = ""
+    unfinished: str = ""
+    position: str = ""
+    error: str = ""
+
+
+async def send_new_lines(context: PageContext, member: str, service: str) -> web.Response:
+    """Respond with the lines that follow the position in the query parameter `after`."""
+    position = _parse_position(context.query("after"))
+    try:
+        async with limit_wait(get_host_line(context.host, member).name):
+            update = await read_update(context, member, service, position)
+    except SteadError as error:
+        update = LogUpdate(error=f"{error.describe()}.")
+    return render_json(update)
+
+
+def _parse_position(text: str) -> LogPosition | None:
+    try:
+        return msgspec.json.decode(text or "null", type=LogPosition | None)
+    except msgspec.DecodeError:
+        raise UsageError("the position in the log", "is invalid", next="reload the page") from None
+
+
+async def read_update(
+    context: PageContext, member: str, service: str, position: LogPosition | None
+) -> LogUpdate:
+    """Return the lines after a position, or the last lines if there is no position."""
+    for size in WINDOW_SIZES:
+        window = await _fetch_last_lines(context, member, service, size)
+        is_continuous = len(window) < size or reaches_back(window, position)
+        if is_continuous:
+            break
+    unfinished = [window.pop()] if window and not window[-1].raw.endswith(b"\n") else []
+    unread, next_position = select_unread(window, position)
+    text = _decode(unread)
+    if len(text) > LOG_TEXT_MAX:
+        text = GAP_MARKER + text[-LOG_TEXT_MAX:]
+    elif not is_continuous:
+        text = GAP_MARKER + text
+    return LogUpdate(
+        text=text,
+        unfinished=_decode(unfinished),
+        position=msgspec.json.encode(next_position).decode(),
+    )
+
+
+async def _fetch_last_lines(
+    context: PageContext, member: str, service: str, count: int
+) -> list[StreamedLine]:
+    with suppress(NotFoundError):  # There is no output yet.
+        parts = context.stream_reply(GetLogs(service, LogQuery(most=count)), on=member)
+        return [line async for part in parts for line in GetLogs.read_part(part)]
+    return []
+
+
+def _decode(lines: Sequence[StreamedLine]) -> str:
+    raw = b"".join(line.raw.removesuffix(b"\n") + b"\n" for line in lines)
+    return str(in_order(SafeOutputDecoder().feed(raw)))

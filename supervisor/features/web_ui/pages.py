@@ -10,8 +10,7 @@
     /hosts/MEMBER                         A host's services, fetched from its supervisor
     /hosts/MEMBER/services/NAME           A service's decisions, log, runs and checks
     /hosts/MEMBER/services/NAME/lines     Log search; append /download for a file (logs.py)
-    /hosts/MEMBER/services/NAME/log       Server-sent log lines (live.py)
-    /live                                 Server-sent change events (live.py)
+    /hosts/MEMBER/services/NAME/log       New log lines, as JSON (live.py)
     /incidents                            Current incidents and silences
     /events                               Past events
     /sign-in, /sign-out, /actions         Form submissions
@@ -32,15 +31,21 @@ from urllib.parse import parse_qsl, quote, urlencode
 from aiohttp import web
 from msgspec import Struct
 
-from steadlib.cli.text_layout import SafeOutputDecoder
-from steadlib.errors import DeniedError, LimitError, NotFoundError, SteadError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    LimitError,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+)
 from steadlib.http.loopback import is_loopback
 from steadlib.web.same_site import check_same_site
 from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.features.drift.messages import RunChecks
 from supervisor.features.events import events_page
-from supervisor.features.fleet.messages import GetFleetStatus
+from supervisor.features.fleet.messages import FleetStatus, GetFleetStatus
 from supervisor.features.fleet_summary import overview
 from supervisor.features.fleet_summary.groups import (
     ChangeLine,
@@ -70,20 +75,29 @@ from supervisor.features.web_base.context import (
     PAGE_SIZE,
     PageContext,
     get_session,
+    limit_wait,
     parse_number,
 )
 from supervisor.features.web_base.rendering import render_page, see_other, serve_static
 from supervisor.features.web_ui import configuration, group, live, logs, session
 from supervisor.features.web_ui.actions import parse_action_form
-from supervisor.features.web_ui.hosts import build_host_lines, get_host_line, summarize_hosts
+from supervisor.features.web_ui.group_counts import GroupCount, count_instances
+from supervisor.features.web_ui.hosts import (
+    build_host_lines,
+    get_host_line,
+    list_idle_groups,
+    list_idle_hosts,
+    summarize_hosts,
+)
 from supervisor.features.web_ui.session import set_cookie
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.jobs import JobReport, all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import BACKOFF_STATES
-from supervisor.model.messages.deploy import ListRollouts
-from supervisor.model.messages.logs import GetJournal, GetLogs, LogQuery
+from supervisor.model.messages.deploy import ListRollouts, RolloutSummary
+from supervisor.model.messages.logs import GetJournal
 from supervisor.model.messages.remote import GetCallOutcome
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
+from supervisor.model.service_level import StatusLevel
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lookup import find_member
@@ -152,16 +166,14 @@ async def _route(context: PageContext) -> web.StreamResponse:
         case "POST", ["sign-out"]:
             await session.end(context.host, context.token)
             response = see_other("/")
-            session.clear_cookie(response)
+            session.clear_cookie(context.request, response)
             return response
         case "GET", ["hosts", member, *_] if not ID_PATTERN.fullmatch(member):
             # Notifications and events link to hosts by name rather than ID.
             _, slash, rest = context.request.raw_path.removeprefix("/hosts/").partition("/")
             return see_other(f"/hosts/{resolve_member_id(context.host, member)}{slash}{rest}")
-        case "GET", ["live"]:
-            return await live.stream_changes(context)
         case "GET", ["hosts", member, "services", name, "log"]:
-            return await live.stream_log(context, member, name)
+            return await live.send_new_lines(context, member, name)
         case "GET", ["hosts", member, "services", name, "lines", "download"]:
             return await logs.download(context, member, name)
         case "GET" | "POST", ["groups", name, "configuration"]:
@@ -175,6 +187,7 @@ async def _route(context: PageContext) -> web.StreamResponse:
                 "this_host": context.host.sys.member_id,
                 "elsewhere": _list_fallback_urls(context),
                 "done": await _fetch_outcome(context),
+                "outcome_params": OUTCOME_PARAMS,
             }
             return render_page(template, {**common, **values})
         case _:
@@ -220,16 +233,29 @@ async def show_home(context: PageContext) -> Page:
         zone=context.query("zone"),
         needs_attention=bool(context.query("attention")),
     )
-    matches = [line for line in summaries if host_filter.matches(line)]
+    fleet = await context.send(GetFleetStatus())
+    # The first problem that names a host is its most severe one.
+    problem_levels = {
+        name: problem.level for problem in reversed(fleet.problems) for name in problem.hosts
+    }
+    idle_groups = list_idle_groups(host)
+    flagged = {
+        line.member.id
+        for line in summaries
+        if line.name in problem_levels or idle_groups.get(line.member.id.hex())
+    }
+    matches = [line for line in summaries if host_filter.matches(line, flagged)]
+    matches.sort(key=lambda line: (line.level > StatusLevel.FAILED, line.member.id not in flagged))
     start = parse_number(context.query("from"))
-    group_list = await _list_groups(context)
+    group_list = await _list_groups(context, fleet)
     rollout_groups = [
         line
         for line in group_list.groups
         if line.is_rolling_out or line.pending_release is not None
     ]
     group_names = {line.name for line in group_list.groups}
-    incidents = _list_incidents(host, group_list)
+    # A fleet's problems include its incidents.
+    incidents = [] if fleet.history else _list_incidents(host, group_list)
     recent_changes = [line for line in list_recent_changes(host) if line.group in group_names]
     next_page_params = {
         "q": host_filter.text,
@@ -237,14 +263,17 @@ async def show_home(context: PageContext) -> Page:
         "attention": "1" if host_filter.needs_attention else "",
         "from": "",  # The template appends the offset.
     }
-    fleet_status = await context.send(GetFleetStatus())
     return "home.html", {
         "incidents": incidents[:HOME_ROWS],
         "more_incidents": len(incidents[HOME_ROWS:]),
         "lately": recent_changes[:HOME_ROWS],
         "ring": host.ring.name,
-        "declared": fleet_status.groups,
-        "other_drift": fleet_status.drift,
+        "problems": fleet.problems[:PAGE_SIZE] if fleet.history else [],
+        "problem_levels": problem_levels if fleet.history else {},
+        "idle_groups": idle_groups,
+        "declared": fleet.groups,
+        "counts": group_list.counts,
+        "other_drift": fleet.drift,
         "projects": [service for service, _, _ in await load_projects(host)],
         "totals": overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
@@ -288,20 +317,33 @@ class GroupList(Struct, frozen=True):
     """The rows for all groups, with the groups that have problems first."""
 
     groups: Sequence[GroupLine]
+    counts: Mapping[str, GroupCount]
     frozen: str  # A description of the ring-wide rollout freeze, or "" if there is none.
 
 
-async def _list_groups(context: PageContext) -> GroupList:
+async def _list_groups(context: PageContext, fleet: FleetStatus) -> GroupList:
     rollouts = await context.send(ListRollouts())
     host = context.host
     census = host.census
+    idle_hosts = list_idle_hosts(host)
+    summaries = {row.group: row for row in rollouts.groups}
+    # A group that runs nowhere and has had no rollout is unknown to the rollout commands.
+    for name in {*idle_hosts, *(row.group for row in fleet.groups)} - summaries.keys():
+        summaries[name] = RolloutSummary(
+            group=name, members=0, serving=0, result="", to="", blocked_by=None, reason=""
+        )
     lines = [
         build_group_line(
-            row, census.members(row.group), host.rollouts.get_rollout(ServiceGroup.parse(row.group))
+            row, census.members(name), host.rollouts.get_rollout(ServiceGroup.parse(name))
         )
-        for row in rollouts.groups
+        for name, row in summaries.items()
     ]
-    return GroupList(sorted(lines, key=lambda line: (line.level, line.name)), rollouts.frozen)
+    counts = {
+        name: count_instances(name, census.members(name), idle_hosts.get(name, ()), fleet)
+        for name in summaries
+    }
+    lines.sort(key=lambda line: (counts[line.name].is_complete, line.level, line.name))
+    return GroupList(lines, counts, rollouts.frozen)
 
 
 def _list_incidents(host: Host, group_list: GroupList) -> list[IncidentLine]:
@@ -317,7 +359,8 @@ def _list_incidents(host: Host, group_list: GroupList) -> list[IncidentLine]:
 
 
 async def show_groups(context: PageContext) -> Page:
-    group_list = await _list_groups(context)
+    fleet = await context.send(GetFleetStatus())
+    group_list = await _list_groups(context, fleet)
     start = parse_number(context.query("from"))
     text = context.query("q")
 
@@ -337,10 +380,14 @@ async def show_groups(context: PageContext) -> Page:
         if line.name not in job_groups and matches_search(line.name)
     ]
     matching_jobs = [(member, job) for member, job in jobs if matches_search(str(job.group))]
+    problems = fleet.problems if fleet.history else []
+    incidents = [] if fleet.history else _list_incidents(context.host, group_list)
     return "groups.html", {
         "jobs": matching_jobs[:PAGE_SIZE],
         "groups": matches[start : start + PAGE_SIZE],
-        "incidents": {line.group: line for line in _list_incidents(context.host, group_list)},
+        "counts": group_list.counts,
+        "problems": {problem.group: problem for problem in reversed(problems)},
+        "incidents": {line.group: line for line in incidents},
         "total": len(matches),
         "start": start,
         "count": PAGE_SIZE,
@@ -373,7 +420,8 @@ async def show_host(context: PageContext, member: str) -> Page:
     rows: list[ServiceRow] = []
     error_text = ""
     try:
-        rows = await context.send(GetStatus(), on=member)
+        async with limit_wait(host_line.name):
+            rows = await context.send(GetStatus(), on=member)
     except SteadError as error:
         error_text = error.describe()
     details: dict[str, object] = {
@@ -384,31 +432,44 @@ async def show_host(context: PageContext, member: str) -> Page:
             if symptom.host == host_line.name
         ],
         "cut_off": "",  # A warning that the responding host may be the isolated one.
-        "waiting": [],  # The rollouts that are waiting for the unreachable host.
+        "waiting": {},  # The IDs of the rollouts that wait for the unreachable host, by group.
         "figures": None,  # The metrics graphs.
     }
     if not host_line.reachable:
         details["cut_off"] = describe_isolation(context.host)
-        details["waiting"] = find_blocked_rollouts(context.host, context.host.rollouts, member)
+        details["waiting"] = {
+            name: _get_rollout_id(context.host, name)
+            for name in find_blocked_rollouts(context.host, context.host.rollouts, member)
+        }
     if not error_text:
         details["figures"] = await graphs.build_host_graphs(context, member, host_line.name)
     # `silent` is the reason why the host did not respond.
     return "host.html", {"host": host_line, "rows": rows, "silent": error_text, **details}
 
 
+def _get_rollout_id(host: Host, group_name: str) -> str:
+    rollout = host.rollouts.get_rollout(ServiceGroup.parse(group_name))
+    return rollout.id if rollout is not None else ""
+
+
 async def show_service(context: PageContext, member: str, name: str) -> Page:
     host_line = get_host_line(context.host, member)
-    (row,) = await context.send(GetStatus(name), on=member)
+    log = live.LogUpdate()
+    try:
+        async with limit_wait(host_line.name):
+            (row,) = await context.send(GetStatus(name), on=member)
+            decisions = await _fetch_decisions(context, member, name)
+            if not context.is_refresh:
+                log = await live.read_update(context, member, name, position=None)
+    except UnavailableError as error:
+        values = {"host": host_line, "service": name, "silent": error.describe()}
+        return "silent_service.html", values
     if row.group is None:  # Nothing is known about the service except the error in its spec file.
-        return "error.html", {
-            "heading": f"service {name} on {host_line.name}",
-            "cause": row.because,
-            "next": "correct the spec file",
-        }
-    decisions = await _fetch_decisions(context, member, name)
-    log = await _fetch_log_tail(context, member, name)
+        raise ConflictError(
+            f"service {name} on {host_line.name}", row.because, next="correct the spec file"
+        )
     checks = None
-    if context.query("checks"):
+    if context.query("checks") and not context.is_refresh:
         report = await context.send(RunChecks(name), on=member)
         checks = report.checks
     failure = None  # The journal entry of the latest failure.
@@ -433,7 +494,7 @@ async def show_service(context: PageContext, member: str, name: str) -> Page:
         "host": host_line,
         "row": row,
         "decisions": decisions[::-1],
-        "log": log,
+        "log": log.text + log.unfinished,
         "checks": checks,
         "figures": await graphs.build_host_graphs(context, member, host_line.name, row.group),
     }
@@ -450,17 +511,6 @@ async def _fetch_decisions(
     ]
     entries, _ = history.parse(journal_lines)
     return history.collapse_cycles(history.filter_entries(entries, name))[-DECISIONS_SHOWN:]
-
-
-async def _fetch_log_tail(context: PageContext, member: str, name: str) -> str:
-    """Return the last lines of a service's log, or "" if it has no log."""
-    decoder = SafeOutputDecoder()
-    with suppress(NotFoundError):
-        parts = context.stream_reply(GetLogs(name, LogQuery(most=live.LOG_LINES)), on=member)
-        return "".join(
-            [decoder.feed(line.raw) async for part in parts for line in GetLogs.read_part(part)]
-        )
-    return ""
 
 
 def _list_fallback_urls(context: PageContext) -> list[tuple[str, str]]:
@@ -532,7 +582,8 @@ async def _fetch_outcome(context: PageContext) -> dict[str, str] | None:
     if not call_id:
         return None
     try:
-        outcome = await context.send(GetCallOutcome(call_id), on=context.query("on"))
+        async with limit_wait(context.query("on")[:8]):
+            outcome = await context.send(GetCallOutcome(call_id), on=context.query("on"))
     except SteadError as error:
         return {"state": "unknown", "what": "", "because": f"{error.thing} {error.cause}"}
     return {

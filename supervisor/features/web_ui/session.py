@@ -20,7 +20,7 @@ from steadlib.errors import SteadError
 from steadlib.web.cookie import put_cookie, remove_cookie
 from supervisor.api.commands.rings.sup_token import update_tokens
 from supervisor.base import clock
-from supervisor.features.web_base.context import COOKIE
+from supervisor.features.web_base.context import build_cookie_name
 from supervisor.ring.remote_commands import operators
 from supervisor.ring.remote_commands.operators import TOKEN_FORMAT, Operators
 
@@ -57,11 +57,12 @@ async def end(host: Host, token: str) -> None:
 
 
 def set_cookie(request: web.BaseRequest, response: web.StreamResponse, secret: str) -> None:
-    put_cookie(request, response, COOKIE, secret, max_age_s=OPERATOR_SESSION_S)
+    name = build_cookie_name(request.host)
+    put_cookie(request, response, name, secret, max_age_s=OPERATOR_SESSION_S)
 
 
-def clear_cookie(response: web.StreamResponse) -> None:
-    remove_cookie(response, COOKIE)
+def clear_cookie(request: web.BaseRequest, response: web.StreamResponse) -> None:
+    remove_cookie(response, build_cookie_name(request.host))
 
 
 def describe_denial(error: SteadError) -> str:

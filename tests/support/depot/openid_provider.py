@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
+import html
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import cache
 from typing import Any
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import parse_qs, unquote, urlencode, urlsplit
 
 from aiohttp import web
 
@@ -74,6 +75,14 @@ class LoopbackProvider:
             )
         )
 
+    async def authorize(self, request: web.Request) -> web.Response:
+        """Show a page with a link that signs the user in and returns to the client."""
+        self.sign_in(str(request.url))
+        result = urlencode({"code": "1", "state": request.query["state"]})
+        target = html.escape(f"{request.query['redirect_uri']}?{result}")
+        page = f'<link rel="icon" href="data:,"><a href="{target}">Continue</a>'
+        return web.Response(text=page, content_type="text/html")
+
     async def token(self, request: web.Request) -> web.Response:
         form = await request.post()
         basic = base64.b64decode(
@@ -118,6 +127,7 @@ class LoopbackProvider:
 async def running_provider(provider: LoopbackProvider) -> AsyncIterator[LoopbackProvider]:
     app = web.Application()
     app.router.add_get("/.well-known/openid-configuration", provider.configuration)
+    app.router.add_get("/authorization_endpoint", provider.authorize)
     app.router.add_post("/token_endpoint", provider.token)
     app.router.add_get("/userinfo_endpoint", provider.userinfo)
     app.router.add_get("/jwks_uri", provider.key_set)

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from supervisor.features.web_base.context import COOKIE
+from supervisor.features.web_base.context import build_cookie_name
 from tests.support.ring.queries import EPHEMERAL_PORTS, read_journal_entries
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
@@ -53,7 +53,7 @@ class Form:
         request = urllib.request.Request(
             self.base + self.address,
             data,
-            {"Cookie": f"{COOKIE}={self.token}", "Origin": self.base},
+            {"Cookie": f"{build_cookie_name(self.base)}={self.token}", "Origin": self.base},
         )
         try:
             response = urllib.request.build_opener().open(request, timeout=60)
@@ -65,11 +65,11 @@ class Form:
         return self.status, self.text
 
     def fields(self, button: str) -> dict[str, str]:
-        """Return the prefilled fields of the form that contains this button."""
-        form = next(
-            markup for markup in self.text.split("<form") if f">{button}</button>" in markup
-        ).partition("</form>")[0]
+        """Return the fields that a click on this button submits."""
+        form = self.text.partition('<form id="settings"')[2].partition("</form>")[0]
+        (attributes,) = re.findall(f"<button([^>]*)>{button}</button>", self.text)
         pairs = re.findall(r'<input [^>]*name="([^"]*)"[^>]* value="([^"]*)"', form)
+        pairs += re.findall(r'name="([^"]*)" value="([^"]*)"', attributes)
         pairs += re.findall(
             r'<textarea [^>]*name="([^"]*)"[^>]*>\n(.*?)</textarea>', form, re.DOTALL
         )
@@ -126,7 +126,9 @@ def test_change_is_previewed_applied_once_and_preserves_secrets(host: RealSuperv
     # Submitting twice adds only one version, by ann, to the fixture's initial version.
     apply_fields = form.fields("Apply")
     for _ in range(2):
-        assert "Done: the new configuration of app.default is saved" in form.send(apply_fields)[1]
+        assert (
+            "accepted: the new configuration of app.default is saved" in form.send(apply_fields)[1]
+        )
     assert get_stored_config(host, "app") == {"password": SECRET, "long": LONG, "word": "second"}
     assert [
         row["by"].partition("@")[0]

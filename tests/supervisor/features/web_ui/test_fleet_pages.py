@@ -92,7 +92,7 @@ async def test_run_now_button_starts_job_without_waiting_for_it(
 async def test_page_updates_live(fleet: Fleet) -> None:
     async with signed_in(fleet) as page:
         fleet.remote.send_command("stop", name="web", wait_s=60)
-        await expect(page.locator("#hosts a.tag", has_text="web")).to_have_count(0)
+        await expect(page.locator("#hosts a.tag", has_text="web")).to_have_text("web not running")
         fleet.remote.send_command("start", name="web", wait_s=60)
         await expect(page.locator("#hosts a.tag", has_text="web")).to_have_class(re.compile("good"))
 
@@ -120,14 +120,7 @@ async def test_session_ends_on_sign_out_or_token_revocation(fleet: Fleet) -> Non
 
         token = fleet.local.send_command("sup token create", name="bob", role="view")["token"]
         await sign_in(page, token)
-        # Disable the event stream, so that the page refreshes only when the test asks for it.
-        await page.route(
-            "**/live",
-            lambda route: route.fulfill(content_type="text/event-stream", body="retry: 600000\n\n"),
-        )
-        await page.reload()
         fleet.local.send_command("sup token revoke", id=token)
-        await page.evaluate("refresh()")  # Simulate a live update.
         # The open page shows the sign-in form instead of going blank.
         await expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
         await page.goto("/groups")
@@ -172,10 +165,9 @@ async def test_confirmation_stays_open_when_earlier_refresh_completes(
         assert "word = " in await page.locator("#in-force + pre").inner_text()
         await expect(page.locator("#now")).to_have_text("1 of 1 serving")
         # Start a refresh, and open a confirmation before the response arrives.
-        await page.evaluate("""() => {
-            window.arrived = new Promise((done) => document.addEventListener("htmx:afterOnLoad", done));
-            refresh();
+        await page.evaluate("""async () => {
+            const refreshed = refreshPage();
             document.querySelector("details.confirm").open = true;
-        }""")  # noqa: E501
-        await page.evaluate("async () => { await window.arrived; }")
+            await refreshed;
+        }""")
         await expect(page.locator("details.confirm[open]")).to_have_count(1)
