@@ -1,6 +1,7 @@
 """A confirmation does what it said, or is refused."""
 
 import asyncio
+import secrets
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ from tests.support.browser import needs_chromium
 from tests.support.fleet.fleet import GROUP, Fleet
 from tests.support.fleet.watched_ring import (
     deploy_fragile_release,
+    get_member_id,
+    kill_host,
     open_confirmation,
     open_dashboard,
     watched_ring,
@@ -128,6 +131,48 @@ async def test_retry_does_not_repeat_another_release(tmp_path: Path) -> None:
             abort_rollout(ring)
             await confirm_and_expect_refusal(confirmation)
         assert ring.status()["result"] == "aborted"
+
+
+async def test_skipping_a_host_applies_only_to_the_rollout_that_was_shown(tmp_path: Path) -> None:
+    with watched_ring(tmp_path, 3) as ring:
+        start_paused_rollout(ring, 2)
+        host_page = f"/hosts/{get_member_id(ring.members[2])}"
+        kill_host(ring.members[2])
+        ring.watcher.send_command("deploy resume", group=GROUP)
+        async with open_dashboard(ring, host_page, expected=REFUSAL) as page:
+            confirmation = await open_confirmation(page, "Skip host")
+            await confirmation.locator("[name=expected_rollout]").evaluate(
+                "field => field.value = 'an earlier rollout'"
+            )
+            await confirm_and_expect_refusal(confirmation)
+            assert "h3" not in ring.status()["said"]
+            await page.goto(host_page)
+            await click_and_confirm(page, "Skip host", "without h3")
+            await until_async("h3 is skipped", lambda: "h3" in ring.status()["said"])
+
+
+async def test_approval_is_refused_after_another_rollout(tmp_path: Path) -> None:
+    """The test submits the button's form itself, because only a depot offers a release."""
+    with watched_ring(tmp_path, 1) as ring:
+        offered = ring.install_release(3)
+        async with open_dashboard(ring, GROUP_PAGE) as page:
+
+            async def approve(expected_rollout: str) -> int:
+                form: dict[str, str | float | bool] = {
+                    "action": "update",
+                    "id": secrets.token_hex(16),
+                    "group": GROUP,
+                    "release": offered,
+                    "expected_rollout": expected_rollout,
+                }
+                headers = {"Sec-Fetch-Site": "same-origin"}
+                return (await page.request.post("/actions", form=form, headers=headers)).status
+
+            deploy_fragile_release(ring)
+            assert await approve(expected_rollout="") == 409
+            assert offered not in ring.status()["to"]
+            assert await approve(expected_rollout=ring.status()["change"]) == 200
+            assert offered in ring.status()["to"]
 
 
 async def test_unfreeze_does_not_lift_a_later_freeze(tmp_path: Path) -> None:
