@@ -46,8 +46,8 @@ async def test_service_of_a_killed_host_is_shown_as_unreachable(tmp_path: Path) 
             await expect(page.locator("#page")).not_to_contain_text("PID")
             await expect(page.locator("#log-outdated")).to_be_visible()
             await expect(page.locator("#log")).to_contain_text("web 1 says first")
-            assert not await find_axe_violations(page, "silent_service")
-            assert not await find_usability_problems(page, "silent_service")
+            assert not await find_axe_violations(page, "unknown_service")
+            assert not await find_usability_problems(page, "unknown_service")
 
 
 async def test_service_of_a_host_that_hangs_is_unreachable_until_it_responds(

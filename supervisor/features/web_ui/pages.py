@@ -32,7 +32,6 @@ from aiohttp import web
 from msgspec import Struct
 
 from steadlib.errors import (
-    ConflictError,
     DeniedError,
     LimitError,
     NotFoundError,
@@ -53,7 +52,7 @@ from supervisor.features.fleet_summary.groups import (
     build_change_lines,
     build_group_line,
 )
-from supervisor.features.fleet_summary.overview import HostFilter
+from supervisor.features.fleet_summary.overview import HostFilter, HostLine
 from supervisor.features.gateway.control import require_private_connection
 from supervisor.features.gateway.paths import describe_paths
 from supervisor.features.gateway.request_body import read_body
@@ -462,12 +461,11 @@ async def show_service(context: PageContext, member: str, name: str) -> Page:
             if not context.is_refresh:
                 log = await live.read_update(context, member, name, position=None)
     except UnavailableError as error:
-        values = {"host": host_line, "service": name, "silent": error.describe()}
-        return "silent_service.html", values
+        reason = f"{error.describe()}. The state of this service is unknown"
+        return _show_unknown_service(host_line, name, "unreachable", reason)
     if row.group is None:  # Nothing is known about the service except the error in its spec file.
-        raise ConflictError(
-            f"service {name} on {host_line.name}", row.because, next="correct the spec file"
-        )
+        reason = f"{row.because}. Next: correct the spec file"
+        return _show_unknown_service(host_line, name, "invalid spec", reason)
     checks = None
     if context.query("checks") and not context.is_refresh:
         report = await context.send(RunChecks(name), on=member)
@@ -498,6 +496,11 @@ async def show_service(context: PageContext, member: str, name: str) -> Page:
         "checks": checks,
         "figures": await graphs.build_host_graphs(context, member, host_line.name, row.group),
     }
+
+
+def _show_unknown_service(host_line: HostLine, name: str, label: str, reason: str) -> Page:
+    values = {"host": host_line, "service": name, "label": label, "reason": reason}
+    return "unknown_service.html", values
 
 
 async def _fetch_decisions(
