@@ -21,7 +21,7 @@ one published declaration. `FORMAT` is the version of its format that this comma
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 
 from msgspec import Struct
@@ -68,7 +68,7 @@ from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
 from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import AwaitFleet, GetFleet, GetFleetStatus, PublishFleet
+from supervisor.features.fleet.messages import AwaitFleet, GetFleet, PublishFleet
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -136,10 +136,11 @@ def apply_to_ring(
             raise joined(setup.failures)
         delete_old_builds(plan, site)
         if options.wait_s and plan.state.fleet.format >= FORMAT:
-            confirm_fleet(ring, fleet, revision, options.wait_s)
+            status = confirm_fleet(ring, fleet, revision, options.wait_s)
             # A step's subject is a service, or its group.
             changed = {step.subject.partition(".")[0] for step in plan.steps}
-            show_summary(ring, fleet, changed)
+            for line in describe_services(fleet, status.groups, changed):
+                say_wrapped(line)
             addresses = list_other_addresses(fleet, changed)
             if site.finish is not None:
                 site.finish()
@@ -159,16 +160,6 @@ def prepare_file(
         if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
             fleet = choose_plans(prepare_backups(ring, written, state, options, setup), state)
     return fleet, state, releases
-
-
-def show_summary(ring: Ring, fleet: FleetFile, changed: Collection[str]) -> None:
-    try:
-        groups = ring.send(GetFleetStatus()).groups
-    except SteadError as error:  # The change is already confirmed, so the command succeeds.
-        warn(f"the fleet matches the file, but its status is not available: {error.describe()}")
-        return
-    for line in describe_services(fleet, groups, changed):
-        say_wrapped(line)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:
@@ -335,7 +326,7 @@ def run_plan(
         part.prepare()
     revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
     secrets.grant_access()
-    wait = AwaitFleet(revision=revision, wait_s=options.wait_s, known_drift=plan.drift)
+    wait = AwaitFleet(revision=revision, wait_s=options.wait_s)
     if plan.secrets.rotation_awaits_configuration:
         ring.send(wait)
     secrets.rotate(options.wait_s)

@@ -1,7 +1,7 @@
-"""End an apply with the checks of `stead fleet status --check`.
+"""End an apply with the verdict that `stead status` shows.
 
 A fleet that matches its file can still fail its users. The command therefore waits for the
-certificates, and has every host check its processes, its protection and its sites.
+certificates, and succeeds only if every requirement is met.
 """
 
 from __future__ import annotations
@@ -10,33 +10,35 @@ from collections.abc import Sequence
 from typing import Final
 
 from stead.fleet.certificates import needs_certificates
+from stead.fleet.checked_status import fetch_checked_status
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
-from supervisor.features.fleet.core.outcome import Finding, Kind, describe
-from supervisor.features.fleet.messages import CheckFleet
+from supervisor.features.fleet.core.state import Problem
+from supervisor.features.fleet.messages import FleetStatus
+from supervisor.features.fleet.verdict.core.observations import ProblemKind
+from supervisor.features.fleet.verdict.core.problems import is_failure, is_unmet
 
-# A restart, a new route or a new certificate may still be on its way to a host.
-PATIENCE_S: Final = 30.0
 # The error names the first problems, and `stead status` has the rest.
-LINES_MAX: Final = 3
+PROBLEMS_MAX: Final = 3
 
 
-def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> None:
-    """Raise ServiceError if users are not served, or UnavailableError if that is unknown."""
+def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
+    """Return the status. Raise ServiceError for a failure, or else UnavailableError if unmet."""
     certificate_error = _await_certificates(ring, fleet)
-    patience_s = 0.0 if certificate_error else min(wait_s, PATIENCE_S)
-    findings = ring.send(CheckFleet(patience_s=patience_s))
-    for line in describe([finding for finding in findings if finding.kind is Kind.NOTICE]):
-        warn(line)
-    problems = [finding for finding in findings if finding.kind is not Kind.NOTICE]
-    if certificate_error and not any(finding.kind is Kind.FAILED for finding in problems):
+    status = fetch_checked_status(ring, wait_s=0.0 if certificate_error else wait_s)
+    for problem in status.problems:
+        if problem.kind == ProblemKind.NOTICE:
+            warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
+    unmet = sorted(filter(is_unmet, status.problems), key=lambda problem: not is_failure(problem))
+    if certificate_error and not any(map(is_failure, unmet)):
         raise certificate_error
-    if problems:
-        raise _build_error(problems, revision)
+    if unmet:
+        raise _build_error(unmet, revision)
+    return status
 
 
 def _await_certificates(ring: Ring, fleet: FleetFile) -> UnavailableError | None:
@@ -57,12 +59,13 @@ def _await_certificates(ring: Ring, fleet: FleetFile) -> UnavailableError | None
     return errors[0] if errors else None
 
 
-def _build_error(problems: Sequence[Finding], revision: int) -> ServiceError | UnavailableError:
+def _build_error(problems: Sequence[Problem], revision: int) -> ServiceError | UnavailableError:
     first = problems[0]
-    error_type = ServiceError if first.kind is Kind.FAILED else UnavailableError
+    error_type = ServiceError if is_failure(first) else UnavailableError
+    lines = "; ".join(problem.text for problem in problems[:PROBLEMS_MAX])
     return error_type(
         f"revision {revision} of the fleet",
-        f"is deployed, but has not passed its checks: {'; '.join(describe(problems)[:LINES_MAX])}",
+        f"is deployed, but has not passed its checks: {lines}",
         next=first.next_step,
-        hosts=sorted({finding.host for finding in problems}),
+        hosts=sorted({host for problem in problems for host in problem.hosts}),
     )

@@ -210,6 +210,8 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         **list_reboot_settings(declaration.reboots),
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}
+    if not declaration.checks_from_outside:
+        exported["check-from-outside"] = False
     protection = declaration.protection
     if protection != Protection() or any("@" in host for host in declaration.hosts):
         exported |= {"isolate": protection.isolate, "private-network": protection.private_network}

@@ -101,6 +101,7 @@ TABLES: Final = ("fleet", "hosts", "role", "service", "config", "keep", "secret"
 FLEET_KEYS: Final = (
     *("name", "origin", "depot", "builder", "origin_keys", "users", "alerts", "aws"),
     *("isolate", "private-network", "certificates", "certificates-trust", "trusted-proxies"),
+    "check-from-outside",
     "public-packages",
     *BACKUP_KEYS,
     *REBOOT_KEYS,
@@ -169,6 +170,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     certificates: str = ""  # The certificate authority (CA), if the file names one.
     trusted_cas: str = ""  # The certificates that verify the server of that CA.
     trusted_proxies: tuple[str, ...] | None = None
+    checks_from_outside: bool = True
     backups: BackupEntry = BackupEntry()
     reboots: DeclaredReboots = DeclaredReboots()
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
@@ -366,6 +368,7 @@ def parse_fleet_file(
         certificates=parse_authority(settings, ""),
         trusted_cas=read_trusted_cas(settings, path.parent),
         trusted_proxies=parse_trusted_proxies(settings),
+        checks_from_outside=settings.flag("check-from-outside", default=True),
         backups=parse_backups(settings),
         reboots=parse_reboots(settings),
         hosts=hosts,

@@ -66,7 +66,10 @@ def _export_settings(project: Project, ring: str) -> dict[str, object]:
         "certificates-trust": project.trusted_ca_file,
         "trusted-proxies": list(project.trusted_proxies or ()),
     }
-    return {key: value for key, value in settings.items() if value}
+    exported: dict[str, object] = {key: value for key, value in settings.items() if value}
+    if not project.checks_from_outside:
+        exported["check-from-outside"] = False
+    return exported
 
 
 def _adapt_application(document: Document, project: Project) -> None:

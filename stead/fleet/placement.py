@@ -135,6 +135,7 @@ def build_declaration(
         users=fleet.users,
         protection=choose_protection(fleet, state),
         sites=build_sites(fleet),
+        checks_from_outside=fleet.checks_from_outside,
         data=build_data(fleet, state),
         backups=fleet.declared_backups,
         # A laptop's environment inherits the window, but must never be rebooted.

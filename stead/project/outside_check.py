@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-import re
-import socket
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
-from urllib.request import getproxies, proxy_bypass
 
 from msgspec.structs import replace
 
+from stead.hosts import visitor
 from stead.hosts.host import map_concurrently
-from stead.project import site_rules, visitor
+from stead.hosts.visitor import Visit, is_reserved, needs_proxy, resolve
+from stead.project import site_rules
 from stead.project.endpoints import Endpoint
 from stead.project.hosts import Host, Hosts
-from stead.project.visitor import Visit
 from steadlib.errors import SteadError
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.projects.checks import Check, CheckKind, build_closed_port_check
 from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.verdict import Level
 
-# RFC 2606 reserves these names, so public DNS does not lead to anyone's site.
-RESERVED_DOMAIN: Final = re.compile(r"(.*\.)?(test|invalid|localhost|example(\.(com|net|org))?)")
 RETRY_DELAY_S: Final = 0.5
 
 
@@ -49,7 +45,7 @@ class OutsideCheck:
         fronts = [
             name
             for name in self._names
-            if not RESERVED_DOMAIN.fullmatch(name) and known.isdisjoint(resolve(name))
+            if not is_reserved(name) and known.isdisjoint(resolve(name))
         ]
         front_checks = map_concurrently(fronts, self._check_front)
         has_front = any(check.result is Level.PASSED for check in front_checks)
@@ -90,7 +86,7 @@ class OutsideCheck:
                 return [check]
             checks.append(replace(self._judge(domain, outcome, f"on {host.label}"), host=login))
         plain_port = visitor.PORTS["http"]
-        if all(self._domains.values()) and not visitor.accepts_connections(address, plain_port):
+        if all(self._domains.values()) and visitor.try_connection(address, plain_port):
             check = self._report_closed(host, plain_port, "redirects and certificates need it")
             checks.append(replace(check, result=Level.AT_RISK))
         return checks
@@ -131,15 +127,3 @@ class OutsideCheck:
         saw = f"port {port} of {host.label} cannot be reached from this machine ({detail})"
         login = self._hosts.get_recorded_login(host)
         return build_closed_port_check(login, port, firewall.name if firewall else "", saw)
-
-
-def resolve(name: str) -> set[str]:
-    try:
-        return {str(entry[4][0]) for entry in socket.getaddrinfo(name, None)}
-    except OSError, UnicodeError:
-        return set()
-
-
-def needs_proxy(domain: str) -> bool:
-    """Return whether this machine reaches the web only through an HTTP proxy."""
-    return not getproxies().keys().isdisjoint(visitor.PORTS) and not proxy_bypass(domain)

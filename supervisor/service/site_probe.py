@@ -24,6 +24,10 @@ def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
     return context.wrap_socket(connection, server_hostname=domain)
 
 
+def get_fingerprint(stream: ssl.SSLSocket) -> str:
+    return hashlib.sha256(stream.getpeercert(binary_form=True) or b"").hexdigest()
+
+
 def read_served_fingerprint(domain: str, timeout_s: float, port: int = HTTPS_PORT) -> str:
     """Return the SHA-256 of the proxy's certificate for a domain, or "" if it presents none."""
     try:
@@ -31,7 +35,7 @@ def read_served_fingerprint(domain: str, timeout_s: float, port: int = HTTPS_POR
             socket.create_connection((LOOPBACK, port), timeout_s) as connection,
             start_tls(connection, domain) as stream,
         ):
-            return hashlib.sha256(stream.getpeercert(binary_form=True) or b"").hexdigest()
+            return get_fingerprint(stream)
     except OSError:
         return ""
 

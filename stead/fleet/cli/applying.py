@@ -20,7 +20,7 @@ from stead.fleet.records import list_accepted_releases, read_records
 from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import SteadError, UsageError
-from supervisor.features.fleet.messages import GetFleet, GetFleetStatus
+from supervisor.features.fleet.messages import CheckFleetStatus, GetFleet
 
 
 def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -57,7 +57,7 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
         try:
             connections.choose_contact(connections.entries)
             contact = connections.open_contact()
-            state, status = contact.send(GetFleet()), contact.send(GetFleetStatus())
+            state, status = contact.send(GetFleet()), contact.send(CheckFleetStatus())
         except SteadError as error:  # Its advice is for the other environment, not for this one.
             error.next = source.rewrite_hints(error.next)
             raise

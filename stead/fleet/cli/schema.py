@@ -109,6 +109,7 @@ def build_environment_tables() -> dict[str, Schema]:
         ),
         "certificates-trust": describe(text, "A certificate file that verifies a private CA"),
         "trusted-proxies": describe(TEXTS, "The networks of the load balancers or CDN in front"),
+        "check-from-outside": describe(flag, "Whether commands visit the sites and public ports"),
         "backup-to": describe(text, "The bucket, SFTP server or directory for the backups"),
         "backup-at": describe(text, "The schedule of the backups as a cron expression, or never"),
         "aws": describe(build_table(shared_aws), "What all roles on AWS share"),

@@ -10,7 +10,8 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
     Publisher        holds the configurations that `stead apply` is about to publish
     FleetSymptoms    reports lasting problems as incidents
     ReaderFollower   changes the hosts that can decrypt each secret
-    Checker          runs the tests of `stead fleet status --check`
+    Checker          tests the requirements that only this host can test
+    VerdictReviewer  lets incidents and alerts follow the verdict
     Rebooter         reboots the host for patches during the file's window
 """
 
@@ -22,7 +23,6 @@ from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.features.fleet.change_driver import ChangeDriver
-from supervisor.features.fleet.checker import Checker
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.depot_access import list_member_ports
@@ -35,6 +35,8 @@ from supervisor.features.fleet.rebooter import Rebooter
 from supervisor.features.fleet.replacements import DeclaredReplacements
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
+from supervisor.features.fleet.verdict.checker import Checker
+from supervisor.features.fleet.verdict.reviewer import VerdictReviewer
 
 
 class Hooks(FeatureHooks):
@@ -56,7 +58,8 @@ class Hooks(FeatureHooks):
         yield Publisher()
         yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
-        yield Checker(host)
+        yield Checker(host, converger)
+        yield VerdictReviewer(host)
         yield Rebooter(host, converger.memory)
 
     def find_rotation_command(self, host: Host, group: str, name: str) -> str:

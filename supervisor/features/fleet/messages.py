@@ -2,8 +2,8 @@
 
 The *declaration* is the parsed fleet file, and each published one is a numbered *revision*. `stead
 apply` sends these requests in order: GetFleet to plan, StageConfigs and PublishFleet to store the
-file, AwaitFleet to wait for the hosts, and CheckFleet to test the result. A *finding*, or a line of
-*drift*, is one difference between the fleet and its declaration.
+file, AwaitFleet to wait for the hosts, and CheckFleetStatus for the verdict. A *finding*, or a line
+of *drift*, is one difference between the fleet and its declaration.
 """
 
 from typing import Final
@@ -13,6 +13,7 @@ from msgspec import Struct
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.core.outcome import Finding
 from supervisor.features.fleet.core.selection import OpenChange
 from supervisor.features.fleet.core.state import (
@@ -23,6 +24,7 @@ from supervisor.features.fleet.core.state import (
     FleetService,
     GroupStatus,
     Problem,
+    RequirementRow,
 )
 
 __all__ = [
@@ -99,17 +101,9 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     required_role = OperatorRole.VIEW
     revision: int
     wait_s: Duration
-    known_drift: list[str] = []  # The warnings that the client has already shown.
     # If set, the wait is only for these secret values to reach the hosts. Each GROUP/KEY has the
     # *stamp* of its new value, the time at which that was set.
     secret_stamps: dict[str, float] = {}
-
-
-class CheckFleet(Request[list[Finding]], tag="fleet checks"):
-    """Have every host run its checks. They are repeated for `patience_s` while one fails."""
-
-    required_role = OperatorRole.VIEW
-    patience_s: Duration = 0
 
 
 class FleetStatus(Struct, kw_only=True):
@@ -120,7 +114,9 @@ class FleetStatus(Struct, kw_only=True):
     history: list[FleetRevision]
     drift: list[str] = []  # The differences that belong to no declared service.
     data: list[DataStatus] = []
+    requirements: list[RequirementRow] = []
     problems: list[Problem] = []  # The drift and the open incidents, reduced to their causes.
+    entrances: Entrances = Entrances()  # What the command still has to visit from outside.
 
 
 class GetFleetStatus(Request[FleetStatus], tag="fleet status"):
@@ -128,6 +124,7 @@ class GetFleetStatus(Request[FleetStatus], tag="fleet status"):
 
 
 class CheckFleetStatus(Request[FleetStatus], tag="fleet checked status"):
-    """Return the status, whose drift also has the findings of the hosts' checks."""
+    """Return the status after all hosts have checked. Wait while a requirement may still be met."""
 
     required_role = OperatorRole.VIEW
+    wait_s: Duration = 0

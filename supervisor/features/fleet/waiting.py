@@ -4,7 +4,7 @@ The wait only observes. The hosts carry out the change, and undo it, whether or 
 
 Each remaining difference is a *finding*. The kind of the most important one, and how long that kind
 has lasted, decide whether the wait goes on. The wait also ends if another revision replaces this
-one. Findings that only inform are printed as warnings at the end.
+one. The verdict then decides whether the fleet also works.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.base.control.progress import FleetEvent, Progress, warning
+from supervisor.base.control.progress import FleetEvent, Progress
 from supervisor.features.fleet import drift
 from supervisor.features.fleet.core import outcome
 from supervisor.features.fleet.core.document import read_document
@@ -76,11 +76,6 @@ class FleetWatch:
 async def wait_for_revision(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
     """Return once the fleet matches the revision, or raise the outcome's error."""
     watch = FleetWatch(host, request.revision, say)
-    try:
-        await wait_for_change(
-            host, watch.observe, request.wait_s, say, reports_progress=False, recovery_s=inf
-        )
-    finally:
-        for line in outcome.describe([item for item in watch.findings if item.kind is Kind.NOTICE]):
-            if line not in request.known_drift:
-                say(warning(line))
+    await wait_for_change(
+        host, watch.observe, request.wait_s, say, reports_progress=False, recovery_s=inf
+    )

@@ -54,6 +54,7 @@ from supervisor.features.notifications.message import validate_webhook_url
 from supervisor.features.projects.core import verdict
 from supervisor.features.projects.project_views import view_projects
 from supervisor.features.symptoms.core.incidents import Symptom
+from supervisor.features.symptoms.review import review_symptoms
 from supervisor.features.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write
@@ -93,7 +94,8 @@ async def show_incidents(host: Host, request: ListIncidents, _: ProgressCallback
 
 async def list_incidents(host: Host) -> IncidentList:
     rules = read_current_rules(host)
-    symptoms = [symptom for symptom in list_symptoms(host) if symptom.level is Level.FAILED]
+    symptoms = review_symptoms(host.parts, list_symptoms(host))
+    symptoms = [symptom for symptom in symptoms if symptom.level is Level.FAILED]
     symptoms = verdict.link_causes(symptoms, (await view_projects(host)).values())
     # Symptoms form one incident if they share their alert and their silence.
     grouped: dict[tuple[str, str], list[Symptom]] = {}

@@ -16,5 +16,5 @@ class Hooks(FeatureHooks):
             send = create_sender(
                 target, ring=host.settings.ring.name, environ=host.environ, clouds=host.clouds
             )
-            yield Notifier(host, host.rollouts, target, send)
-        yield StoredWebhook(host, host.rollouts)
+            yield Notifier(host, host.rollouts, target, send, parts=host.parts)
+        yield StoredWebhook(host, host.rollouts, host.parts)

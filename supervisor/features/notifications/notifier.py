@@ -13,7 +13,7 @@ All hosts detect the same events, but only one sends them. To agree on that host
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
@@ -55,6 +55,7 @@ from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
 from supervisor.features.symptoms.core.incidents import Incident, IncidentKind, update_incidents
+from supervisor.features.symptoms.review import review_symptoms
 from supervisor.features.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.fact_view import read_host_fact
@@ -100,9 +101,13 @@ class Notifier(HostPart):
         send: Send,
         *,
         is_new: bool = False,
+        parts: Iterable[HostPart] = (),
     ) -> None:
-        """Set up the notifier. If `is_new` is true, ongoing incidents are announced too."""
-        self._is_new = is_new
+        """Set up the notifier. If `is_new` is true, ongoing incidents are announced too.
+
+        Some of the host's other `parts` review the symptoms.
+        """
+        self._is_new, self._parts = is_new, parts
         self._host = host
         self._rollouts = observed
         self._destination = target
@@ -175,6 +180,7 @@ class Notifier(HostPart):
         symptoms, unrecovered_keys = collect_all_symptoms(
             self._host, self._rollouts, rollout_statuses
         )
+        symptoms = review_symptoms(self._parts, symptoms)
         if symptoms:
             symptoms = link_causes(symptoms, (await view_projects(self._host)).values())
         self._incidents = update_incidents(self._incidents, symptoms, unrecovered_keys, now)

@@ -6,7 +6,7 @@ This keeps the URL secret and allows it to be changed without a restart.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -41,9 +41,12 @@ class StoredWebhook(HostPart):
 
     name = "stored webhook"
 
-    def __init__(self, host: HostPort, observed: ObservedRollouts) -> None:
+    def __init__(
+        self, host: HostPort, observed: ObservedRollouts, parts: Iterable[HostPart] = ()
+    ) -> None:
         self._host, self._observed = host, observed
         self._notifier: Notifier | None = None
+        self._parts = parts
         self._webhook: Webhook | None = None
 
     def facts(self) -> Mapping[str, bytes]:
@@ -116,4 +119,5 @@ class StoredWebhook(HostPart):
                 DESTINATION_NAME,
                 lambda events: send_each(self._webhook or webhook, events),
                 is_new=is_new,
+                parts=self._parts,
             )

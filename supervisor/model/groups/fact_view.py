@@ -35,7 +35,7 @@ HOST_FACTS: Final = frozenset(
             "revocations",
         ),
         # These are reports to people. A host must be able to report that it has no permit.
-        *("events", "findings", "notifications", "release-report", "troubles"),
+        *("events", "findings", "fleet-findings", "notifications", "release-report", "troubles"),
         # This can only delay the reboots of other hosts.
         "reboot",
         # This can only make downloads from the fleet's depot fail.

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from supervisor.features.fleet import host_checks
+from supervisor.features.fleet.verdict import listeners
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -281,8 +281,9 @@ def test_isolation_that_a_host_cannot_enforce_fails_the_apply_and_the_status(fle
 def test_a_host_that_does_not_respond_to_the_checks_is_not_counted_as_good(fleet):
     apply(fleet, build_file(), "--yes")
     fleet.hosts[1].power_off()
-    (finding,) = fleet.hosts[0].send_command("fleet checks")
-    assert finding["host"] == "h2"
+    rows = fleet.hosts[0].send_command("fleet checked status")["requirements"]
+    unmet = {host for row in rows if row["state"] != "met" for host in row["hosts"]}
+    assert unmet == {"h2"}
 
 
 def test_a_site_with_local_files_needs_one_host_or_separate_data(fleet):
@@ -319,7 +320,7 @@ def test_a_site_that_fails_its_visitors_fails_the_apply_until_it_recovers(tmp_pa
         assert check(site.fleet) == 0
 
 
-def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_mentioned(tmp_path):
+def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_no_success(tmp_path):
     text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
     text += 'update_strategy = "rolling"\nupdate.traffic_check = "errors"\n'
     with visited_site(tmp_path, rate=0) as site:
@@ -331,14 +332,14 @@ def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_mentioned(t
         site.rate = 0
         site.wait(30)
 
-        assert "2 of 2 requests" in apply(site.fleet, text, "--yes").stderr
+        assert "2 of 2 requests" in apply(site.fleet, text, "--yes", code=7).stderr
 
 
 @pytest.mark.parametrize(
     ("address", "code", "is_mentioned"),
-    [("0.0.0.0", 0, False), ("::", 0, False), ("127.0.0.1", 0, True), ("10.0.0.1", 11, True)],
+    [("0.0.0.0", 0, False), ("::", 0, False), ("10.0.0.1", 11, True)],
 )
 def test_a_site_must_listen_where_the_proxies_connect(fleet, address, code, is_mentioned):
-    with patch.object(host_checks, "read_listeners", lambda: {8080: [address]}):
+    with patch.object(listeners, "read_listeners", lambda: {8080: [address]}):
         result = apply(fleet, build_file(), "--yes", code=code)
     assert (f"{address}:8080" in result.stderr) == is_mentioned

@@ -98,7 +98,7 @@ def test_a_healthy_fleet_has_no_problems_and_programs_get_the_same_fields(fleet)
     fleet.wait(60)
 
     status = json.loads(host.stead("fleet", "status", "--json").stdout)
-    assert list(status) == ["groups", "undeclared", "history", "drift", "data"]
+    assert list(status) == ["groups", "undeclared", "history", "drift", "data", "requirements"]
     assert {line.count("\t") for line in host.stead("fleet", "status").stdout.splitlines()} == {6}
     assert list(json.loads(host.stead("incident", "list", "--json").stdout)) == [
         "incidents",

@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from stead.hosts import visitor
 from stead.hosts.ssh import Ssh
-from stead.project import outside_check, visitor
+from stead.project import outside_check
 from stead.project.agent_protocol.replies import Package
 from stead.project.endpoints import Endpoint, list_port_endpoints
 from tests.support.projects.project_files import parse_project
@@ -37,7 +38,7 @@ def pages(monkeypatch):
         Thread(target=server.serve_forever, args=(0.005,)).start()
         monkeypatch.setitem(visitor.PORTS, "http", server.server_port)
         monkeypatch.setattr(outside_check, "RETRY_DELAY_S", 0)
-        monkeypatch.setattr(outside_check, "getproxies", dict)
+        monkeypatch.setattr(visitor, "getproxies", dict)
         yield pages
         server.shutdown()
 

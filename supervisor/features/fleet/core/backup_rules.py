@@ -119,11 +119,14 @@ def summarize_state(state: BackupState) -> BackupState:
 
 
 def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:
-    if report.state.place == HOST_PLACE:
+    state = report.state
+    is_catching_up = now_s - report.responsible_since < BACKUP_GRACE_MIN_S
+    if state.place == HOST_PLACE:
         # The data of a stopped service does not change, and one that has just started catches up.
-        is_catching_up = now_s - report.responsible_since < BACKUP_GRACE_MIN_S
-        if not report.is_responsible or (is_catching_up and not report.state.problem):
+        if not report.is_responsible or (is_catching_up and not state.problem):
             return ""
-    if warning := report.state.get_warning(schedule, now_s):
+    if is_catching_up and not state.tested:  # A handover or a restart has cut the first test short.
+        state = replace(state, tested=state.saved)
+    if warning := state.get_warning(schedule, now_s):
         return warning
     return f"PostgreSQL's log is not archived: {report.log_problem}" if report.log_problem else ""

@@ -37,7 +37,7 @@ class Kind(IntEnum):
     MANUAL = auto()  # An operator has changed something by hand.
     QUEUED = auto()  # A group waits for its hosts, or for another group to change first.
     UNDONE = auto()  # This decides the exit code, but only after the wait for everything else.
-    NOTICE = auto()  # This only informs, and does not keep the command from succeeding.
+    NOTICE = auto()  # There is nothing to wait for. The verdict decides whether it is a failure.
 
 
 # The state of the change before and after PATIENCE_S. The command keeps waiting while it is PENDING
@@ -72,6 +72,8 @@ class Finding(Struct, frozen=True, order=True):
     next_step: str = ""
     is_about_config: bool = False  # Whether only a group's configuration was rolled back.
     service: str = ""  # The service, if the finding is about one service on a host.
+    need: str = ""  # For the result of a host's check, the `Need` of the requirement.
+    topic: str = ""  # The topic of that requirement.
 
 
 def list_findings(declaration: Declaration, hosts: Sequence[FleetHost]) -> list[Finding]:

@@ -116,6 +116,24 @@ class Problem(Struct, frozen=True, kw_only=True):
     next_step: str
 
 
+class RequirementState(StrEnum):
+    MET = "met"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+
+class RequirementRow(Struct, frozen=True, kw_only=True):
+    """The result of one requirement on these hosts. `age_s` is that of the oldest evidence."""
+
+    need: str
+    group: str
+    topic: str
+    hosts: tuple[str, ...] = ()
+    state: RequirementState
+    evidence: str
+    age_s: int = 0
+
+
 class GroupStatus(Struct, kw_only=True):
     """A declared service group, with its numbers of hosts."""
 
@@ -127,4 +145,4 @@ class GroupStatus(Struct, kw_only=True):
     held_back: str  # Why the release in its channel is not rolled out, such as a quarantine.
     leader: str
     drift: list[str]
-    matches: bool  # Whether there is no drift, and every host that should serve is healthy.
+    matches: bool  # Whether there is no drift, so that all of its requirements are met.

@@ -12,13 +12,9 @@ From these facts, `stead apply` plans which secrets to store, pass on or rotate.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from hart.config.secret_reference import references
-from steadlib.errors import InputError
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.host import Host
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import SecretFacts
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.secrets import removed_readers, sealed
@@ -60,14 +56,3 @@ def list_reader_keys(host: Host) -> dict[str, str]:
     """Return the hexadecimal public key of every reader in the ring, by its ID."""
     keys = {key for *_, secret in sealed.iter_secrets(host.records) for key in secret.readers}
     return {member_id(key).hex(): key.hex() for key in sorted(keys)}
-
-
-def list_diverged_secrets(host: Host, declaration: Declaration) -> list[str]:
-    """Return the declared secrets whose keys were not given their values together."""
-    stamps: dict[str, set[float]] = {}
-    for location, name in declaration.secret_names.items():
-        group, _, key = location.partition(":")
-        with suppress(InputError):
-            if secret := sealed.get_stored_secret(host.records, group, key):
-                stamps.setdefault(name, set()).add(secret.at)
-    return sorted(name for name, found in stamps.items() if len(found) > 1)

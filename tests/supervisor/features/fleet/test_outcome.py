@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from steadlib.errors import ErrorCode
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.core.group_status import build_group_status, describe_other_drift
 from supervisor.features.fleet.core.outcome import (
     PATIENCE_S,
     Finding,
@@ -15,11 +14,10 @@ from supervisor.features.fleet.core.outcome import (
     list_findings,
     summarize_progress,
 )
-from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService, GroupStatus
-from supervisor.model.groups.census import Census
+from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from tests.support.explanations import assert_mentions
-from tests.support.ring.records import PEER, WEB, member
+from tests.support.ring.records import PEER, WEB
 from tests.support.sim.fleet.declarations import declare_service
 
 DECLARATION = Declaration(services={"web": declare_service("web")})
@@ -93,26 +91,6 @@ def test_only_a_rollback_of_configurations_alone_has_their_error_code():
     assert judge("fleet", [config, spec], 0).codes.rolled_back is not ErrorCode.CONFIG_ROLLED_BACK
 
 
-def test_a_group_matches_if_all_declared_hosts_serve():
-    host, running, group = make_host(), member(state="ready"), str(WEB)
-    census = Census(groups={group: (running,)}, leaders={group: (host.member_id, 1)})
-    assert build_group_status("web", DECLARATION, [host], census, []) == GroupStatus(
-        group=group,
-        declared=1,
-        running=1,
-        healthy=1,
-        releases=[str(running.pkg)],
-        held_back="",
-        leader="h1",
-        drift=[],
-        matches=True,
-    )
-    assert not build_group_status("web", DECLARATION, [host], Census(), []).matches
-    larger = replace(DECLARATION, hosts={"h2": DeclaredHost(("web",))})
-    status = build_group_status("web", larger, [host], census, [EDITED])
-    assert (status.declared, len(status.drift), status.matches) == (2, 2, False)
-
-
 @pytest.mark.parametrize(
     ("hosts", "listed", "kind", "facts"),
     [
@@ -153,42 +131,3 @@ def test_summaries_begin_with_the_most_important_findings():
     assert_mentions(summarize_progress(pending[:2]), "cause0", 1)
     assert [summarize_progress([pending[0], lost])] == describe(pending[:1])
     assert judge("fleet", [], 0) == ChangeOutcome(ChangeState.APPLIED, "fleet")
-
-
-def test_a_service_that_is_declared_as_stopped_need_not_serve():
-    declaration = Declaration(
-        services={"db": declare_service("db", desired_state="down"), **DECLARATION.services}
-    )
-    converged = FleetService(state=Convergence.CONVERGED)
-    host = replace(make_host(), services={"db": converged, "web": converged})
-    assert build_group_status("db", declaration, [host], Census(), []).matches
-
-
-def test_a_groups_status_shows_only_its_own_drift():
-    declaration = Declaration(
-        services={"cache": declare_service("cache", ["cache"]), **DECLARATION.services},
-        hosts={"h1": DeclaredHost(("web",), PEER.id.hex()), "h2": DeclaredHost(("db",))},
-    )
-    bystander = replace(make_host(), member_id="other", roles=["db"], is_reachable=False)
-    running = member(state="ready", serving=False, update_blocked_reason="quarantine")
-    census = Census(groups={str(WEB): (member(state="down"), running)})
-    hosts = [make_host("failed", reason="crash"), bystander]
-    status = build_group_status(
-        "web", declaration, hosts, census, [EDITED, replace(EDITED, host="cache.default")]
-    )
-    assert (status.declared, status.running, status.healthy, status.held_back) == (
-        1,
-        1,
-        0,
-        "quarantine",
-    )
-    assert status.drift == [*describe(list_findings(DECLARATION, hosts[:1])), "edited"]
-
-
-def test_drift_that_belongs_to_no_declared_service_is_listed_separately():
-    kept = FleetService(state=Convergence.MANUAL, reason="kept")
-    host = replace(make_host(), services={"web": kept, "cache": kept})
-    findings = [EDITED, Finding(Kind.UNDONE, "held", "origin_keys")]
-    removal, service = describe_other_drift(DECLARATION, [host], findings)
-    assert_mentions(removal, "origin_keys", "held")
-    assert_mentions(service, "h1", "cache", "kept")

@@ -66,6 +66,7 @@ class Fleet:
         self.aws = aws.Account(self.world, self.balancer)
         self.hosts: list[FleetHost] = []
         self.processes: list[Process] = []
+        self.closed_ports: set[tuple[str, int]] = set()  # Each with the name of its host.
         self.on_start: list[Callable[[Process], None]] = []
         self.on_stop: list[Callable[[Process], None]] = []
         self.trace = Trace()

@@ -28,8 +28,9 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
-from supervisor.features.fleet import host_checks, rebooter
+from supervisor.features.fleet import rebooter
 from supervisor.features.fleet.data import observer
+from supervisor.features.fleet.verdict import bind_checks, listeners
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.gossip.keys import identity
@@ -96,6 +97,14 @@ async def run_hook(*arguments: Any, **options: Any) -> Any:
     return await get_loop().machine.holder.run_hook(*arguments, **options)
 
 
+async def try_connection(address: str, port: int) -> OSError | None:
+    """Simulated services have no sockets. They accept what `fleet.closed_ports` does not drop."""
+    client = get_loop().machine
+    server = next(host for host in client.fleet.hosts if host.address[0] == address)
+    is_dropped = server is not client and (server.name, port) in client.fleet.closed_ports
+    return TimeoutError() if is_dropped else None
+
+
 async def run_system_command(script: str) -> str:
     if script == rebooter.REBOOT_COMMAND:
         get_loop().machine.reboot()
@@ -151,7 +160,8 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "is_reboot_due": lambda: get_loop().machine.needs_reboot,
             "run_command": run_system_command,
         },
-        host_checks: {"read_listeners": dict},
+        listeners: {"read_listeners": dict},
+        bind_checks: {"try_connection": try_connection},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},

@@ -1,7 +1,6 @@
 """Find the releases that a fleet's depot lacks. A new host could not install them.
 
-`stead apply` asks for them so that it can upload them again. The fleet's status shows each one as a
-*finding*, a difference from the declaration, and also reports a depot of Stead's that is down.
+`stead apply` asks for them so that it can upload them again. The fleet's verdict needs them too.
 """
 
 from __future__ import annotations
@@ -10,24 +9,20 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec import Struct
-
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.features.fleet.verdict.core.evidence import DepotState
 from supervisor.service.depot.depot_access import Depots
 
 STATUS_TIMEOUT_S: Final = 3.0  # A lost depot must not hold up the status during an outage.
 # A status must not crowd out the hosts' downloads.
 REQUESTS_AT_ONCE: Final = 8
-APPLY_AGAIN: Final = "apply the file again"
 
 
 async def list_missing(depots: Depots, releases: Sequence[Ident]) -> list[Ident]:
@@ -51,21 +46,6 @@ async def check_depot(host: Host, request: CheckDepot, _: ProgressCallback) -> l
     return list(map(str, missing))
 
 
-class DepotState(Struct, frozen=True, kw_only=True):
-    """Whether the depot is unreachable, and a finding for each group whose release it lacks."""
-
-    is_lost: bool = False
-    findings: list[Finding] = []
-
-
-def list_depot_drift(depot: DepotState, declaration: Declaration) -> list[Finding]:
-    # A fleet file cannot name a CA, so only the depot that Stead runs has one in the declaration.
-    # Another apply can repair that depot, but no external one.
-    if depot.is_lost and declaration.depot_authority:
-        return [Finding(Kind.NOTICE, f"does not respond; {APPLY_AGAIN}", "the depot")]
-    return depot.findings
-
-
 async def examine_depot(view: FleetView) -> DepotState:
     declaration, releases = view.declaration, {}
     for service in declaration.services.values():
@@ -81,10 +61,9 @@ async def examine_depot(view: FleetView) -> DepotState:
         async with asyncio.timeout(STATUS_TIMEOUT_S):
             missing = await list_missing(depots, list(dict.fromkeys(releases.values())))
     except (SteadError, OSError) as error:
-        return DepotState(is_lost=isinstance(error, UnavailableError | TimeoutError))
-    findings = [
-        Finding(Kind.NOTICE, f"the depot lacks {release}; {APPLY_AGAIN}", group)
-        for group, release in releases.items()
-        if release in missing
-    ]
-    return DepotState(findings=findings)
+        if isinstance(error, UnavailableError | TimeoutError):
+            return DepotState(is_lost=True)
+        return DepotState(error=str(error))
+    return DepotState(
+        missing={group: str(item) for group, item in releases.items() if item in missing}
+    )

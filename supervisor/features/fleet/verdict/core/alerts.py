@@ -1,0 +1,79 @@
+"""Let incidents and alerts follow the verdict.
+
+Most failures have a symptom of their own. This module adds one for each other failed requirement,
+except for what an operator has done on purpose, and names the causes that lie in another group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from supervisor.features.fleet.verdict.core.judgement import Verdict
+from supervisor.features.fleet.verdict.core.observations import Observation, ProblemKind
+from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
+from supervisor.model.groups.census import ServiceFailure
+
+REPORTED_KINDS: Final = (
+    ProblemKind.NO_QUORUM,
+    ProblemKind.NO_CONNECTION,
+    ProblemKind.NO_LEADER,
+    ProblemKind.NO_HOST,
+    ProblemKind.CHECK_FAILED,
+)
+REPORT_AFTER_S: Final = 45.0  # This is longer than an election, or a restart and the next check.
+
+
+class Additions(Struct, frozen=True, kw_only=True):
+    """What a verdict adds to the symptoms. `cause_keys` maps a symptom's key to its cause's."""
+
+    symptoms: Sequence[Symptom] = ()
+    cause_keys: Mapping[str, str] = {}
+
+    def apply(self, symptoms: Sequence[Symptom]) -> list[Symptom]:
+        everything = [*symptoms, *self.symptoms]
+        keys = {symptom.key for symptom in everything}
+        return [
+            replace(symptom, cause_key=self.cause_keys[symptom.key])
+            if self.cause_keys.get(symptom.key) in keys
+            else symptom
+            for symptom in everything
+        ]
+
+
+def find_additions(verdict: Verdict, names: Mapping[str, str]) -> Additions:
+    """Return the additions. `names` has each host's name by its label."""
+    added = {
+        item: _build_symptom(item, names.get(item.host, item.host), verdict.now)
+        for item, root in verdict.roots.items()
+        if item.kind in REPORTED_KINDS and root.kind is not ProblemKind.STOPPED
+    }
+
+    def get_key(item: Observation) -> str:
+        return added[item].key if item in added else item.incident_key
+
+    cause_keys = {}
+    for item, root in verdict.roots.items():
+        # A group's own incidents, and those of its hosts, have rules in the notifier.
+        is_elsewhere = item in added or root in added or root.group not in ("", item.group)
+        if is_elsewhere and get_key(item) not in ("", get_key(root)):
+            cause_keys[get_key(item)] = get_key(root)
+    unique = {symptom.key: symptom for symptom in added.values()}
+    return Additions(symptoms=list(unique.values()), cause_keys=cause_keys)
+
+
+def _build_symptom(observation: Observation, host_name: str, now: float) -> Symptom:
+    topic = f"{observation.need} {observation.topic}".strip()
+    return Symptom(
+        kind=IncidentKind.DEGRADED,
+        group=observation.group or RING_GROUP,
+        host=host_name,
+        topic=topic,
+        alert_topic=topic,
+        failure=ServiceFailure(reason=observation.reason, since=round(observation.at or now)),
+        next_step=observation.next_step,
+        report_after_s=REPORT_AFTER_S,
+    )

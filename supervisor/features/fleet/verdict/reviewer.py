@@ -1,0 +1,41 @@
+"""Apply the fleet's verdict to the symptoms from which incidents and alerts are made."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final, override
+
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.features.fleet.fleet_view import read_view
+from supervisor.features.fleet.verdict.core.alerts import Additions, find_additions
+from supervisor.features.fleet.verdict.core.judgement import judge
+from supervisor.features.fleet.verdict.gathering import gather_evidence
+from supervisor.features.symptoms.core.incidents import Symptom
+from supervisor.features.symptoms.review import SymptomReviewer
+
+# Alerts are updated every few seconds. A large ring reaches a new verdict less often.
+PAUSE_PER_HOST_S: Final = 0.03
+
+
+class VerdictReviewer(SymptomReviewer):
+    name = "fleet verdict"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._additions, self._due_at = Additions(), -inf
+
+    @override
+    def review(self, symptoms: Sequence[Symptom]) -> list[Symptom]:
+        if clock.now() >= self._due_at:
+            self._additions = self._find_additions(symptoms)
+            self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
+        return self._additions.apply(symptoms)
+
+    def _find_additions(self, symptoms: Sequence[Symptom]) -> Additions:
+        view = read_view(self._host)
+        if not view.declaration.services:
+            return Additions()
+        verdict = judge(gather_evidence(view, symptoms))
+        return find_additions(verdict, {host.label: host.name for host in view.hosts})

@@ -1,0 +1,118 @@
+"""`apply`, `status`, the dashboard's data and the incidents agree on what is wrong."""
+
+import json
+
+import pytest
+
+from tests.support.sim.fleet import failures
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import apply
+from tests.support.sim.fleet.service import DEFAULTS
+from tests.support.sim.fleet.sites import serving_sites
+
+pytestmark = pytest.mark.simulation
+FILE = """
+[fleet]
+certificates = "none"
+[hosts]
+h1 = ["web"]
+h2 = ["web", "db"]
+[service.db]
+ident = "t/db"
+roles = ["db"]
+[service.web]
+ident = "t/web"
+roles = ["web"]
+binds = ["db:db.default"]
+domains = ["shop.example.org"]
+warm_up = 1
+"""
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet, serving_sites(fleet) as sites:
+        fleet.sites = sites
+        fleet.publish("t/web/1")
+        fleet.publish("t/db/1", {"default.toml": DEFAULTS.replace("8080", "5432")})
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        apply(fleet, FILE, "--yes")
+        yield fleet
+
+
+def list_unmet(fleet, code):
+    result = fleet.hosts[0].stead("fleet", "status", "--check", "--json")
+    assert result.returncode == code, result.stdout + result.stderr
+    rows = json.loads(result.stdout)["requirements"]
+    return [
+        (row["need"], row["group"], row["topic"], *row["hosts"])
+        for row in rows
+        if row["state"] == "failed"
+    ]
+
+
+def list_incidents(fleet):
+    incidents = json.loads(fleet.hosts[1].stead("incident", "list", "--json").stdout)["incidents"]
+    return [(item["group"], *item["hosts"]) for item in incidents]
+
+
+@pytest.mark.parametrize(
+    ("port", "client", "server"),
+    [(5432, "web.default", "db.default"), (8080, "web-server.default", "web.default")],
+)
+def test_a_firewall_between_two_hosts_fails_every_view_until_it_opens(fleet, port, client, server):
+    fleet.closed_ports.add(("h2", port))
+
+    assert str(port) in apply(fleet, FILE, code=11).stderr
+    assert list_unmet(fleet, 12) == [("bind", client, server, "h1")]
+    assert [item["kind"] for item in failures.list_problems(fleet.hosts[1])] == ["no connection"]
+    assert list_incidents(fleet) == [(client, "h1")]
+
+    fleet.closed_ports.clear()
+    fleet.wait(10)
+    assert failures.list_problems(fleet.hosts[1]) == []
+    assert list_incidents(fleet) == []
+    apply(fleet, FILE)
+
+
+def test_a_page_that_begins_to_fail_is_noticed_without_a_command(fleet):
+    fleet.sites.statuses["web.default"] = 500
+    fleet.wait(80)
+
+    assert [item["level"] for item in failures.list_problems(fleet.hosts[1])] == ["failed"]
+    assert list_incidents(fleet) == [("web.default", "h1", "h2")]
+
+
+def test_the_checks_of_a_working_fleet_publish_nothing_and_request_little(fleet):
+    def list_versions():
+        records = fleet.hosts[0].internals.records
+        return [item.version for item in records.iter_all() if "fleet-findings" in item.key]
+
+    fleet.wait(30)
+    versions, fleet.sites.requests = list_versions(), []
+    fleet.wait(600)
+
+    assert len(versions) == 2
+    assert list_versions() == versions
+    assert 10 <= len(fleet.sites.requests) <= 20
+
+
+def test_a_service_that_an_operator_has_stopped_is_no_success_and_no_incident(fleet):
+    run(fleet.hosts[0], "svc", "stop", "web")
+
+    assert "svc start web" in apply(fleet, FILE, code=7).stderr
+    assert list_unmet(fleet, 12) == [("service", "web.default", "", "h1")]
+    fleet.wait(80)
+    assert list_incidents(fleet) == []
+
+
+def test_a_service_without_a_host_is_no_success(fleet):
+    text = FILE + '[role.spare]\n[service.mail]\nident = "t/db"\nroles = ["spare"]\n'
+
+    apply(fleet, text, "--yes", code=7)
+
+    assert list_unmet(fleet, 12) == [("placement", "mail.default", "")]
+    assert list_incidents(fleet) == [("mail.default",)]
+    apply(fleet, text + 'desired_state = "down"\n', "--yes")
