@@ -5,6 +5,7 @@ A package declares them with the `[ready]` and `[health]` tables of service.toml
 
 - A table selects exactly one of the kinds in hart/runtime/probes.py, and takes precedence over the
   hook. A table without a kind only sets the hook's intervals.
+- A service with neither gets a health check of its exposed ports (see groups/exposed_ports.py).
 - The `notify` and `fd` kinds run no probe. Instead, the service notifies the holder (see
   supervisor/holder/readiness.py).
 - An ambiguous response has the result "unknown", which counts as a failure.
@@ -64,6 +65,16 @@ class ServiceProbe(Struct, frozen=True, kw_only=True):
     # The upper bound of the random delay after the first passed health check. It never exceeds the
     # interval.
     splay_s: float = 0.0
+    checks_exposed_ports: bool = False  # If this is true, there is no kind and no target.
+
+
+EXPOSED_PORTS_PROBE: Final = ServiceProbe(
+    kind=None,
+    target="",
+    interval_s=HEALTH_DEFAULTS["interval_s"],
+    timeout_s=HEALTH_DEFAULTS["timeout_s"],
+    checks_exposed_ports=True,
+)
 
 
 class Probes(Struct, frozen=True, kw_only=True):
@@ -107,7 +118,12 @@ class Probes(Struct, frozen=True, kw_only=True):
 
 
 def parse_probes(
-    tables: Mapping[str, object], hooks: frozenset[str], *, interval_s: float | None, subject: str
+    tables: Mapping[str, object],
+    hooks: frozenset[str],
+    *,
+    interval_s: float | None,
+    subject: str,
+    exposes_ports: bool = False,
 ) -> Probes:
     """Build the probes from service.toml and the package's hooks.
 
@@ -116,6 +132,8 @@ def parse_probes(
     ready, health = (Fields(tables, subject).subtable(purpose) for purpose in ("ready", "health"))
     ready_probe = _choose_ready_probe(ready, tables, hooks)
     health_probe = _choose_health_probe(health, tables, hooks)
+    if exposes_ports and ready_probe is None and health_probe is None:
+        health_probe = EXPOSED_PORTS_PROBE
     if health_probe is not None:
         interval_s = interval_s or health_probe.interval_s
         health_probe = replace(

@@ -214,6 +214,9 @@ class ServiceRecord:
     # configuration that it had then (see service/auto_rollback/secrets.py).
     good_secrets: Mapping[str, float] = field(default_factory=dict)
     good_secrets_basis: str = ""
+    # The timestamp of a release that became ready before Stead checked exposed ports, and has not
+    # been seen to open them all. It must keep running, and be able to start again.
+    unchecked_release: str = ""
 
     def with_changes(self, changes: Mapping[str, Any]) -> ServiceRecord:
         """Return the record with `changes` applied to its own fields and those of `run`."""
@@ -270,6 +273,7 @@ class ServiceRecord:
             "holds_turn": self.holds_turn or None,
             "repeats_release_hook": self.repeats_release_hook or None,
             "good_secrets_basis": self.good_secrets_basis or None,
+            "unchecked_release": self.unchecked_release,
             **_serialize_good_states(self.good),
         }
         return {
@@ -365,6 +369,7 @@ class ServiceRecord:
                 for name, stamp in dict(table.get("good_secrets", {})).items()
             },
             good_secrets_basis=str(table.get("good_secrets_basis", "")),
+            unchecked_release=_parse_unchecked_release(table),
         )
 
 
@@ -381,6 +386,16 @@ def _parse_good_version(table: Mapping[str, Any]) -> int | None:
         version = int(table["proven"])
         return None if version == NO_GOOD_VERSION else version
     return int(table["revision"]) if table.get("serving") is True else None
+
+
+def _parse_unchecked_release(table: Mapping[str, Any]) -> str:
+    """Read `unchecked_release`. Only supervisors that do not check exposed ports omit the key."""
+    if "unchecked_release" in table:
+        return str(table["unchecked_release"])
+    run = RunRecord.parse(table)
+    if run.release is None or not run.was_ready:
+        return ""
+    return run.release.release or ""
 
 
 def _has_served(table: Mapping[str, Any]) -> bool:

@@ -56,6 +56,7 @@ from supervisor.base.journal.writer import Journal
 from supervisor.model.aws_role import build_role_environment
 from supervisor.model.groups.census import GroupMember, Sys
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument, GroupConfigs
+from supervisor.model.groups.exposed_ports import resolve_exposed_ports
 from supervisor.model.groups.replacements import Replacements
 from supervisor.model.groups.web_table import (
     WEB_KEY,
@@ -265,7 +266,11 @@ def prepare_release(
     source_name = f"service.toml of {package.ident}"
     settings = loads(metadata.service, thing=source_name) if metadata.service else {}
     probes = parse_probes(
-        settings, templates.hooks, interval_s=spec.health_check_interval_s, subject=source_name
+        settings,
+        templates.hooks,
+        interval_s=spec.health_check_interval_s,
+        subject=source_name,
+        exposes_ports=bool(metadata.exposes) and not spec.is_job,
     )
     drain = parse_drain_settings(settings, thing=source_name)
     timeouts = parse_timeouts(settings.get("timeouts", {}), subject=source_name)
@@ -674,12 +679,12 @@ def _build_schema_error(
 def defines_web_key(prepared: PreparedRelease) -> bool:
     """Return whether the package defines its own `web` key (see groups/web_table.py)."""
     declared = prepared.schema.keys() if prepared.schema is not None else frozenset[str]()
-    return WEB_KEY in declared or WEB_KEY in _parse_default_keys(prepared.default_config)
+    return WEB_KEY in declared or WEB_KEY in _parse_defaults(prepared.default_config)
 
 
 @lru_cache(maxsize=64)
-def _parse_default_keys(default_config: str) -> frozenset[str]:
-    return frozenset(loads(default_config, thing="default.toml"))
+def _parse_defaults(default_config: str) -> Mapping[str, object]:
+    return loads(default_config, thing="default.toml")
 
 
 def build_web_table(
@@ -707,6 +712,16 @@ def build_web_table(
     paths = prepared.image_view.image.static if prepared.image_view else prepared.static
     static = tuple(sorted(paths, key=len, reverse=True))
     return replace(read_web_table(cfg[WEB_KEY], subject), port=port, assets=assets, static=static)
+
+
+def list_exposed_ports(prepared: PreparedRelease, cfg: Mapping[str, object]) -> list[int]:
+    """Return the ports that the package exposes with a configuration."""
+    metadata = prepared.package.metadata
+    return resolve_exposed_ports(
+        metadata.exposes,
+        defaults=collect_exports(metadata, _parse_defaults(metadata.default_config)),
+        exports=collect_exports(metadata, cfg),
+    )
 
 
 def suggest_set_command(group: str, key: str) -> str:

@@ -21,6 +21,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import PROBE_INTERVAL_MIN_S
 from supervisor.base import clock
 from supervisor.gossip.discovery.names import normalize_ip
+from supervisor.model.groups.exposed_ports import describe_closed_ports
 from supervisor.model.lifecycle.events import Check, Event, ServiceEvent, ServiceState
 from supervisor.model.lifecycle.health_counter import PASSING_RESULTS
 from supervisor.model.lifecycle.port_owner import Owner, seconds_until_trusted
@@ -32,13 +33,17 @@ from supervisor.model.lifecycle.probes import (
     limit_delay_for_trial,
 )
 from supervisor.model.template_rendering.core.context import reads_peers
-from supervisor.model.template_rendering.release import build_web_table, configure_newest
+from supervisor.model.template_rendering.release import (
+    build_web_table,
+    configure_newest,
+    list_exposed_ports,
+)
 from supervisor.model.template_rendering.rendering import build_context, refresh_context
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.service.health_checks import probe
 from supervisor.service.health_checks.probe import ProbeResult
 from supervisor.service.part import ServicePart
-from supervisor.service.run.port_owner_lookup import PortOwnerLookup
+from supervisor.service.run.port_owner_lookup import ANY_HOST, PortOwnerLookup, is_open
 from supervisor.service.run.reuseport_filter import PROBE_SOURCE_ADDRESS
 
 if TYPE_CHECKING:
@@ -102,6 +107,8 @@ class ServiceMonitor(ServicePart):
             return []
         addresses: list[tuple[str, int]] = []
         for service_probe in (prepared.probes.ready, prepared.probes.health):
+            if service_probe is not None and service_probe.checks_exposed_ports:
+                addresses += [(ANY_HOST, port) for port in self._list_exposed_ports()]
             if service_probe is None or service_probe.kind is None:
                 continue
             parse_address = PROBES[service_probe.kind].address
@@ -197,6 +204,8 @@ class ServiceMonitor(ServicePart):
         return replace(result, reason=self._service.secrets.redact(result.reason))
 
     async def _execute_probe(self, service_probe: ServiceProbe) -> ProbeResult:
+        if service_probe.checks_exposed_ports:
+            return await self._probe_exposed_ports()
         if service_probe.kind is None:  # The probe is a hook, and `target` is its name.
             outcome = await self._service.hooks.run(service_probe.target)
             check = interpret_hook_exit(outcome.code)
@@ -234,6 +243,41 @@ class ServiceMonitor(ServicePart):
             return result  # noqa: TRY300
         except SteadError as error:
             return ProbeResult(Check.UNKNOWN, str(error))
+
+    def _list_exposed_ports(self) -> list[int]:
+        """Return the ports that the process should have opened with its own configuration."""
+        run = self._service.run
+        assert run.prepared is not None
+        return list_exposed_ports(run.prepared, run.applied_cfg or run.cfg or {})
+
+    async def _probe_exposed_ports(self) -> ProbeResult:
+        """Check that the service's own processes listen on its exposed ports."""
+        prepared, records = self._service.run.prepared, self._service.records
+        assert prepared is not None
+        results = {port: await self._probe_port(port) for port in self._list_exposed_ports()}
+        problems = {
+            port: "" if result.check is Check.OK else result.reason
+            for port, result in results.items()
+        }
+        reason = describe_closed_ports(
+            problems, needs_all=prepared.package.metadata.strict_templates
+        )
+        is_exempt = records.current.unchecked_release == prepared.package.ident.release
+        if reason and is_exempt:
+            return ProbeResult(Check.OK, f"this release predates the check of its ports: {reason}")
+        if reason:
+            is_taken = any(result.owner is Owner.OTHER for result in results.values())
+            owner = Owner.OTHER if is_taken else Owner.UNKNOWN
+            return ProbeResult(Check.CRITICAL, reason, owner=owner)
+        if is_exempt and results:
+            records.save(unchecked_release="")
+        return ProbeResult(Check.OK, "the service listens on its exposed ports")
+
+    async def _probe_port(self, port: int) -> ProbeResult:
+        if not await asyncio.to_thread(is_open, port):
+            return ProbeResult(Check.CRITICAL, f"nothing listens on the exposed port {port}")
+        result = ProbeResult(Check.OK, f"port {port} is open", (ANY_HOST, port))
+        return await self._check_port_owner(result)
 
     @property
     def _source_address(self) -> str:

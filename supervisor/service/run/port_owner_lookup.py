@@ -41,6 +41,7 @@ SEARCH_S: Final = 5.0  # The timeout of a search, after which the owner is consi
 # The delay before a search is repeated, as a multiple of its duration. This limits the cost to 5%
 # of a CPU core.
 COOLDOWN_FACTOR: Final = 20.0
+ANY_HOST: Final = ""  # In an address, this selects all TCP and UDP sockets with the port.
 
 
 class FoundOwner(Struct, frozen=True):
@@ -59,9 +60,9 @@ class PortOwnerLookup:
     """A cached lookup of the process that responds to one service's probes."""
 
     def __init__(self) -> None:
-        # The start ID, address and result of the last search.
-        self._cached: tuple[str, Address, FoundOwner] | None = None
-        self._expires_at = 0.0
+        self._start_id = ""
+        # The result of the last search at each address, and the time at which it expires.
+        self._cached: dict[Address, tuple[FoundOwner, float]] = {}
 
     async def look_up(
         self,
@@ -77,10 +78,12 @@ class PortOwnerLookup:
         `service_pids` holds the main PIDs of the other services. `has_min_uptime` is true if the
         process has been running for a while.
         """
-        if self._cached is not None:
-            cached_start_id, cached_server, cached_result = self._cached
-            is_same_query = cached_start_id == start_id and cached_server == server
-            if is_same_query and self._is_still_valid(cached_result):
+        if start_id != self._start_id:
+            self._start_id, self._cached = start_id, {}
+        cached = self._cached  # Another start may replace it during the search.
+        if server in cached:
+            cached_result, expires_at = cached[server]
+            if self._is_still_valid(cached_result, expires_at):
                 return cached_result
         other_pids = frozenset(service_pids) - {pid}
         started_at = clock.now()
@@ -92,17 +95,17 @@ class PortOwnerLookup:
         except TimeoutError:
             result = FoundOwner(Owner.UNKNOWN)
         now = clock.now()
-        self._cached = start_id, server, result
         if result.owner is Owner.UNKNOWN and has_min_uptime:
             # The process has finished starting, so repeating the search would give the same result.
-            self._expires_at = float("inf")
+            expires_at = float("inf")
         else:
-            self._expires_at = now + (now - started_at) * COOLDOWN_FACTOR
+            expires_at = now + (now - started_at) * COOLDOWN_FACTOR
+        cached[server] = result, expires_at
         return result
 
-    def _is_still_valid(self, result: FoundOwner) -> bool:
+    def _is_still_valid(self, result: FoundOwner, expires_at: float) -> bool:
         if result.socket is None:
-            return clock.now() < self._expires_at
+            return clock.now() < expires_at
         path, target = result.socket
         with suppress(OSError):
             return os.readlink(path) == target  # noqa: PTH115  The target is not a path.
@@ -118,7 +121,7 @@ def _get_executor() -> ThreadPoolExecutor:
 def search(server: Address, pid: int, start_id: str, service_pids: frozenset[int]) -> FoundOwner:
     """Find the owner of the sockets that listen at `server`. Run this in a thread."""
     host, port = server
-    sockets = {f"socket:[{inode}]" for inode in find_accepting_sockets(_find_listeners(port), host)}
+    sockets = _find_sockets(host, port)
     main_process = procfs.read_stat(pid)
     if not sockets or main_process is None:
         return FoundOwner(Owner.UNKNOWN)
@@ -145,7 +148,7 @@ def describe_listener(host: str, port: int) -> str:
 
     Call this in a thread, after all of the service's processes have exited.
     """
-    sockets = {f"socket:[{inode}]" for inode in find_accepting_sockets(_find_listeners(port), host)}
+    sockets = _find_sockets(host, port)
     if not sockets:
         return ""
     return describe_port_conflict(port, _find_port_user(procfs.iter_pids(), sockets, frozenset()))
@@ -166,8 +169,24 @@ def is_free(port: int) -> bool:
     return not _find_listeners(port)
 
 
-def _find_listeners(port: int) -> list[Listener]:
-    return [listener for listener in read_listeners() if listener.port == port]
+def is_open(port: int) -> bool:
+    """Return whether any process has the port open for TCP or UDP. Run this in a thread."""
+    return bool(_find_listeners(port) or _find_listeners(port, "udp"))
+
+
+def _find_sockets(host: str, port: int) -> set[str]:
+    """Return the sockets that listen at an address, as /proc shows their descriptors."""
+    listeners = _find_listeners(port)
+    if host == ANY_HOST:
+        listeners += _find_listeners(port, "udp")
+        inodes = frozenset(listener.inode for listener in listeners)
+    else:
+        inodes = find_accepting_sockets(listeners, host)
+    return {f"socket:[{inode}]" for inode in inodes}
+
+
+def _find_listeners(port: int, protocol: str = "tcp") -> list[Listener]:
+    return [listener for listener in read_listeners(protocol) if listener.port == port]
 
 
 def _find_descriptor(pid: int, sockets: set[str]) -> tuple[str, str] | None:
