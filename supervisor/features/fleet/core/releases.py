@@ -2,8 +2,9 @@
 
 A fully qualified ident names the release. Otherwise, the first of these that accepts the edit wins:
 
-1. If the edit reverts one that also changed the release, the release from before that edit.
-2. If the ident or the channel has changed, the channel's newest release.
+1. If the ident or the channel has changed, the channel's newest release. This holds for a revert
+   too, because the channel may have moved while the group did not follow it.
+2. If the edit reverts one that also changed the release, the release from before that edit.
 3. If the group follows its channel, and the newest release needs the edit, that release. It needs
    the edit if it rejects the present settings, or if only it knows a key that the edit adds.
 4. The running release.
@@ -86,10 +87,12 @@ def list_candidates(
     spec, current = parse_spec(wanted.spec), history[-1]
     if spec.ident.is_full:
         return [spec.ident]
-    candidates = []
+    candidates: list[Ident | None] = []
     if not current.has_settings_of(wanted):
+        if _has_other_source(spec, current):
+            candidates.append(spec.ident)
         candidates.append(find_reverted_release(wanted, history))
-        if _has_other_source(spec, current) or does_newest_need_edit:
+        if does_newest_need_edit:
             candidates.append(spec.ident)
     candidates += [current.release, spec.ident]
     return list(

@@ -72,6 +72,16 @@ def test_only_a_new_ident_or_channel_prefers_the_newest_release(settings, expect
 
 
 @pytest.mark.parametrize(
+    "settings", [{"ident": str(build_release(2))}, {"ident": "t/web/2"}, {"channel": "next"}]
+)
+def test_returning_to_a_channel_prefers_its_newest_release_to_the_former_one(settings):
+    """The channel may have got the hotfix, or a later release, in the meantime."""
+    history = [build_state("1a"), build_state("2a", **settings)]
+    candidates = list_candidates(build_state("a"), history, does_newest_need_edit=False)
+    assert candidates == [NEWEST, build_release(1), build_release(2)]
+
+
+@pytest.mark.parametrize(
     ("history", "wanted", "expected"),
     [
         ("9a", "10a", False),
