@@ -106,9 +106,11 @@ class TrafficGate:
         self._service.overlap.release_handover(is_approved=is_approved)
 
     def give_up(self) -> None:
-        """End the checks without a verdict, because the deadline of the turn is near."""
+        """End the checks with the responses so far, because the deadline of the turn is near."""
         self._warn("ending the traffic check early, because --deadline leaves no time for it")
         self._task.cancel()
+        if self._watch is not None and self._policy.traffic_check is not TrafficCheck.OFF:
+            self.failure = self._watch.judge.regression
         self._finish()
 
     async def _run(self) -> None:

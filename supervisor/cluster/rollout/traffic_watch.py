@@ -210,7 +210,7 @@ class TrafficWatch:
             )
             if judge.level is Level.FAILED or outage_s >= OUTAGE_MAX_S:
                 self.failure = evidence.describe_errors(
-                    pooled.candidate, pooled.baseline + pooled.control, "before the update"
+                    pooled.candidate, pooled.reference, "before the update"
                 )
             if self.failure and not previous_failure:
                 self._host.rollout_wakeup.set()

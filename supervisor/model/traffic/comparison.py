@@ -106,6 +106,8 @@ class SplitComparison:
         may_extend = elapsed_s < max(self.min_duration_s, self.patience_s) + EXTENSION_MAX_S
         if weight >= (CLEAR_EVIDENCE if may_extend else FINAL_EVIDENCE):
             return fail(evidence.describe_errors(total.candidate, total.control, CONTROL_NAME))
+        if self.judge.regression:
+            return UNDECIDED if may_extend else fail(self.judge.regression)
         pending = ErrorCounts(self.share, responses.candidate_pending, responses.control_pending)
         is_hanging = evidence.measure_evidence([pending]) >= SUSPICIOUS_EVIDENCE
         is_suspicious = may_extend and (
@@ -153,7 +155,7 @@ class BaselineComparison(Struct, kw_only=True):
         candidate = responses.candidate
         elapsed_s = now - self.started_at
         if elapsed_s >= self.duration_s + EXTENSION_MAX_S:
-            return PASSED
+            return fail(self.judge.regression) if self.judge.regression else PASSED
         is_hanging = responses.candidate_pending > max(evidence.MIN_REQUESTS, candidate.requests)
         if self.judge.is_suspicious or is_hanging or elapsed_s < self.duration_s:
             return UNDECIDED

@@ -31,6 +31,9 @@ MIN_REQUESTS: Final = 10  # Fewer responses are no basis for a rate or a median.
 # Medians are known only as powers of two, so a ratio of 4 means at least twice as slow.
 SLOWDOWN: Final = 4
 SLOW_MS: Final = 128  # Users do not notice a median below this bound.
+# The evidence that the errors of a baseline have ended. With an error rate of 30%, about ten
+# successful requests of the control are enough.
+OUTDATED_EVIDENCE: Final = 10.0
 
 
 class ErrorCounts(NamedTuple):
@@ -58,6 +61,29 @@ def compare_rates(responses: Responses, rate: float, other_rate: float) -> float
     successes = max(0, responses.requests - responses.errors)
     error_score = responses.errors * math.log(rate / other_rate)
     return error_score + successes * math.log((1 - rate) / (1 - other_rate))
+
+
+def measure_difference(first: Responses, second: Responses) -> float:
+    """Return the log-likelihood ratio of two separate error rates to a common one.
+
+    Unlike `measure_evidence`, this counts the successes too, so it tells high rates apart. It has
+    no bound under repeated evaluation, so it may fail an update only once, at the end of a check.
+    """
+    return _measure_fit(first) + _measure_fit(second) - _measure_fit(first + second)
+
+
+def _measure_fit(responses: Responses) -> float:
+    """Return the log-likelihood of the responses at their own error rate."""
+    counts = (responses.errors, responses.requests - responses.errors)
+    return sum(count * math.log(count / responses.requests) for count in counts if count > 0)
+
+
+def choose_reference(baseline: Responses, control: Responses) -> Responses:
+    """Return the old release's responses, without a baseline whose errors have since ended."""
+    if control.requests < MIN_REQUESTS or not has_higher_error_rate(baseline, control):
+        return baseline + control
+    is_outdated = measure_difference(baseline, control) >= math.log(OUTDATED_EVIDENCE)
+    return control if is_outdated else baseline + control
 
 
 def has_higher_error_rate(candidate: Responses, control: Responses) -> bool:

@@ -6,6 +6,11 @@ hosts or phases. A failure takes two steps:
 1. The update is *suspected* when its error rate is probably higher than that of the old release.
 2. After a pause, in which a brief disturbance ends, a sequential test on new requests confirms or
    dismisses the suspicion. It is also dismissed if the old instances have begun to fail too.
+
+With little traffic, a check can run out of time before the second step ends. It then fails if the
+responses so far are clearly worse (`regression`).
+
+The old release's errors before the update count only while its instances still have them.
 """
 
 from __future__ import annotations
@@ -34,6 +39,11 @@ HIGH_RATIO: Final = 3
 # The log-likelihood ratios that end the second step. A report needs less than a rollback.
 CONFIRMING_SCORE: Final = math.log(1000)
 REPORTING_SCORE: Final = math.log(300)
+# The log-likelihood ratios at which a much higher error rate extends a check, and at which it fails
+# one that has run out of time.
+EXTENDING_SCORE: Final = math.log(5)
+REGRESSION_SCORE: Final = math.log(100)
+REGRESSION_ERRORS: Final = 3  # Fewer errors can be a single brief disturbance.
 DISMISSING_SCORE: Final = -math.log(100_000)
 PAUSE_S: Final = 2.5
 PAUSE_WITH_CONTROL_S: Final = 1.2  # The control reveals a longer disturbance.
@@ -42,6 +52,7 @@ CONTROL_WAIT_S: Final = 20.0  # The hosts with the old release may get no reques
 NORMAL_RATE_RANGE: Final = (0.001, 0.85)  # The lower bound keeps one error from confirming.
 # For a report, but not for a rollback, a shorter baseline is padded with successful requests.
 ASSUMED_REQUESTS: Final = 100
+OLD_RELEASE_NAME: Final = "without the update"
 
 
 class Suspicion(Struct):
@@ -64,11 +75,13 @@ class UpdateJudge:
     """The verdict on one update.
 
     `is_suspicious` means that there are errors that need more evidence, and `needs_control` that
-    requests should go to the old instances for now.
+    requests should go to the old instances for now. `regression` describes the errors while they
+    are too many to end a check with a pass, even though they are not confirmed.
     """
 
     def __init__(self) -> None:
         self.is_suspicious = self.needs_control = False
+        self.regression = ""
         self._has_passed = False
         self._latest = Tally()
         self._excused = Tally()  # The responses that no longer count.
@@ -89,7 +102,7 @@ class UpdateJudge:
     def restore_failure(self, tally: Tally) -> None:
         """Resume with a failure that was confirmed before the supervisor restarted."""
         self._latest = tally
-        normal_rate = estimate_normal_rate(tally.baseline + tally.control, ASSUMED_REQUESTS)
+        normal_rate = estimate_normal_rate(tally.reference, ASSUMED_REQUESTS)
         self._recovery = Recovery(tally.candidate, normal_rate)
 
     def excuse(self, tally: Tally) -> None:
@@ -100,6 +113,7 @@ class UpdateJudge:
         self._excused = tally
         self._suspicion = None
         self.is_suspicious = self.needs_control = False
+        self.regression = ""
 
     def update(
         self, tally: Tally, now: float, *, can_roll_back: bool, has_control: bool, lag_s: float
@@ -119,6 +133,8 @@ class UpdateJudge:
             return
         if self._suspicion is None and tally != previous:
             self._look_for_errors(tally, now)
+        if tally != previous:
+            self._look_for_regression(tally)
         if (suspicion := self._suspicion) is None:
             return
         pause_s = lag_s + (PAUSE_WITH_CONTROL_S if has_control else PAUSE_S)
@@ -135,16 +151,36 @@ class UpdateJudge:
 
     def _look_for_errors(self, tally: Tally, now: float) -> None:
         candidate = tally.candidate - self._excused.candidate
-        reference = tally.baseline + (tally.control - self._excused.control)
+        reference = evidence.choose_reference(tally.baseline, tally.control - self._excused.control)
         weight = evidence.measure_regression(candidate, reference)
         counted = evidence.discount_single_client(candidate, reference + candidate)
         is_high = counted.error_rate >= max(HIGH_RATE, HIGH_RATIO * reference.error_rate)
-        self.is_suspicious = is_high or weight >= SUSPICIOUS_EVIDENCE
+        self.is_suspicious = (
+            is_high
+            or weight >= SUSPICIOUS_EVIDENCE
+            or measure_large_increase(counted, reference) >= EXTENDING_SCORE
+        )
         if weight >= PROBABLE_EVIDENCE or (is_high and counted.errors >= SUSPECTED_ERRORS):
             excess_rate = candidate.error_rate - reference.error_rate
             self._suspicion = Suspicion(now, excess_rate, reference, tally.control)
         elif candidate.requests >= ENOUGH_REQUESTS and not self.is_suspicious:
             self._has_passed = True
+
+    def _look_for_regression(self, tally: Tally) -> None:
+        candidate = tally.candidate - self._excused.candidate
+        control = tally.control - self._excused.control
+        reference = evidence.choose_reference(tally.baseline, control)
+        counted = evidence.discount_single_client(candidate, tally.baseline + control)
+        # An outage of both releases shows in the control's responses since the errors began.
+        recent_control = tally.control - self._suspicion.control if self._suspicion else control
+        is_regression = (
+            counted.errors >= REGRESSION_ERRORS
+            and measure_large_increase(counted, reference) >= REGRESSION_SCORE
+            and not has_control_errors(recent_control, counted, reference)
+        )
+        self.regression = ""
+        if is_regression:
+            self.regression = evidence.describe_errors(candidate, reference, OLD_RELEASE_NAME)
 
     def _confirm(
         self, suspicion: Suspicion, candidate: Responses, control: Responses, *, can_roll_back: bool
@@ -188,13 +224,21 @@ class UnconfirmedOutage:
         self._detector.update(tally.candidate - previous.candidate, tally.baseline + tally.control)
         is_shared = (
             evidence.measure_regression(tally.control, tally.baseline) >= SUSPICIOUS_EVIDENCE
-            or (tally.baseline + tally.control).error_rate >= HIGH_RATE
+            or tally.reference.error_rate >= HIGH_RATE
         )
         if not is_suspected or is_shared or self._detector.failing is None:
             self.since = None
         elif self.since is None:
             self.since = now
         return 0.0 if self.since is None else now - self.since
+
+
+def measure_large_increase(candidate: Responses, reference: Responses) -> float:
+    """Return the log-likelihood ratio for a much higher error rate, or 0 if it is not."""
+    is_much_higher = candidate.error_rate >= reference.error_rate + BROKEN_RATE
+    if reference.requests < evidence.MIN_REQUESTS or not is_much_higher:
+        return 0.0
+    return evidence.measure_difference(candidate, reference)
 
 
 def has_control_errors(control: Responses, candidate: Responses, reference: Responses) -> bool:

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from supervisor.model.traffic.evidence import choose_reference
 from supervisor.model.traffic.responses import NO_RESPONSES, Responses, parse_responses
 from supervisor.model.verdict import Level
 
@@ -26,6 +27,11 @@ class Tally(Struct, frozen=True, kw_only=True):
     level: Level = Level.UNVERIFIED
     is_final: bool = False
     is_excused: bool = False
+
+    @property
+    def reference(self) -> Responses:
+        """The responses of the old release with which the candidate's are compared."""
+        return choose_reference(self.baseline, self.control)
 
     def to_wire(self) -> dict[str, object]:
         sides = {side: getattr(self, side).to_wire() for side in SIDES}

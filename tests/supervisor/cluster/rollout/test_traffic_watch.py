@@ -220,3 +220,28 @@ def test_without_a_baseline_the_other_hosts_expose_a_bad_release(tmp_path):
         site.rate, site.error_rates = 2, {site.new: 1.0}
         assert site.finish()["result"] == "rolled back"
         assert not site.alerts
+
+
+@pytest.mark.parametrize(
+    ("rate", "hosts", "overlap"), [(0.3, 1, True), (0.3, 3, True), (1, 1, False), (0.5, 3, False)]
+)
+def test_errors_before_the_update_do_not_hide_those_of_the_update(tmp_path, rate, hosts, overlap):
+    with visited_site(
+        tmp_path, rate=rate, hosts=hosts, overlap=overlap, clients=1, age_s=1
+    ) as site:
+        site.error_rates = {site.old: 0.6}
+        site.wait(60)
+        site.error_rates = {site.new: 1.0}
+        site.wait(5)
+        site.send_command("deploy start", release=site.new)
+        assert site.finish()["result"] == "rolled back"
+
+
+@pytest.mark.parametrize("overlap", [False, True])
+@pytest.mark.parametrize(("old_rate", "new_rate"), [(1.0, 0.0), (1.0, 0.5), (0.6, 0.6)])
+def test_a_hotfix_succeeds_during_an_outage(tmp_path, overlap, old_rate, new_rate):
+    with visited_site(tmp_path, rate=1, overlap=overlap, clients=1) as site:
+        site.error_rates = {site.old: old_rate, site.new: new_rate}
+        site.wait(60)
+        site.send_command("deploy start", release=site.new)
+        assert site.finish()["result"] == "done"
