@@ -94,6 +94,18 @@ def choose_service(fleet: FleetFile, service: str | None) -> str:
     return (service or next(iter(fleet.services))).partition(".")[0]
 
 
+def choose_process(fleet: FleetFile, argument: str, option: str | None) -> str | None:
+    """Return the process that `--process` or `SERVICE.PROCESS` names. A group is no process."""
+    service, _, suffix = argument.partition(".")
+    entry = fleet.services.get(service)
+    group = entry.spec.service_group.group if entry is not None else "default"
+    if suffix in ("", group):
+        return option
+    if option not in (None, suffix):
+        raise UsageError("--process", f"names another process than {argument}", next="omit it")
+    return suffix
+
+
 @declare.command("fleet logs", "Show a service's logs from all its hosts")
 @click.argument("service", required=False)
 @log_options
@@ -105,12 +117,14 @@ def logs(
 ) -> int:
     """Show the logs of SERVICE from all its hosts, sorted by time.
 
-    Beside fleet.toml, you can also run this command as `stead logs`.
+    The logs include the service's workers. SERVICE.PROCESS shows only one of them. Beside
+    fleet.toml, you can also run this command as `stead logs`.
 
     Example:  stead logs api -f
     """
     fleet = select_fleet(selector, has_raw_output=True)
     options["since"] = normalize_since(options["since"])
+    options["process"] = choose_process(fleet, service or "", options["process"])
     request = ReadLogs(choose_service(fleet, service), json=as_json, **options)
     alternative = f"stead --on HOST svc logs {request.service}"
     if require_login(fleet, alternative) is Destination.THIS_MACHINE:

@@ -35,7 +35,9 @@ def read_logs(request: ReadLogs, channel: Channel) -> None:
             data = text.encode(errors="backslashreplace")
         else:
             data = b"".join(
-                format_as_text(line, with_stream=False) if block.has_whole_lines else line.raw
+                format_as_text(line, with_stream=query.labels(line.stream))
+                if block.has_whole_lines
+                else line.raw
                 for line in block.lines
             )
         for start in range(0, len(data), CHUNK_SIZE):

@@ -164,8 +164,8 @@ def show_output(root: str | None, result: RunResult) -> bool:
     if since is None or since is UNSET:
         return False
     hook = PROCESS_HOOK_PREFIX + result.process if result.process else None
-    printer = LogPrinter(name, show_stream=False, as_json=False, hide_timestamps=True)
     query = LogQuery(hook=hook, since=since)
+    printer = LogPrinter(name, query, as_json=False, hide_timestamps=True)
     try:
         if get_remote_host():
             send(root, GetLogs(name=name, query=query), part=printer.write_part)

@@ -28,7 +28,13 @@ from supervisor.model.messages.logs import GetLogs, LogQuery
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.settings import Settings
 from supervisor.service.logs.line import LogLine, format_as_json, format_as_text
-from supervisor.service.logs.query import LogReader, Logs, build_missing_log_error, find_logs
+from supervisor.service.logs.query import (
+    LogReader,
+    Logs,
+    build_missing_log_error,
+    find_logs,
+    select_named_process,
+)
 from supervisor.service.logs.reader import FOLLOW_POLL_S, strip_timestamp
 
 LOG_LINES: Final = 50  # The number of lines shown by default.
@@ -57,9 +63,7 @@ LOG_LINES: Final = 50  # The number of lines shown by default.
 @click.option(
     "--hook", metavar="HOOK", help="Show the log of this hook instead of the service's output."
 )
-@click.option(
-    "--process", metavar="NAME", help="Show the output of this process instead of the main process."
-)
+@click.option("--process", metavar="NAME", help="Show only the output of this additional process.")
 @click.option(
     "--failed", is_flag=True, help="Show the output and exit status of the last failed start."
 )
@@ -91,7 +95,8 @@ def logs(
 ) -> None:
     """Show the log of a service, including rotated files.
 
-    This command also works while the supervisor is down.
+    The lines of workers and other additional processes begin with process-NAME. To see only the
+    main process, use --hook run. This command also works while the supervisor is down.
 
     With --json, each line is printed as an object with the keys at, service, stream ("run" or the
     name of a hook) and text. A line that is itself a JSON object has the key data instead of text.
@@ -113,13 +118,14 @@ def logs(
         hook=hook,
         every=every,
     )
-    service, _ = parse_service_name(name)
-    printer = LogPrinter(service, show_stream=every, as_json=as_json)
+    service, suffix = parse_service_name(name)
+    printer = LogPrinter(service, query, as_json=as_json)
     if get_remote_host():
-        send(root, GetLogs(name=service, query=query), part=printer.write_part)
+        send(root, GetLogs(name=name, query=query), part=printer.write_part)
         return
+    query = select_named_process(choose_root(root).service(service), suffix, query)
     log_files = require_logs(root, service, query)
-    for block in LogReader(log_files, query, whole_lines=every or as_json).blocks():
+    for block in LogReader(log_files, query, whole_lines=as_json).blocks():
         if block.lines:
             printer.write(block.lines, whole=block.has_whole_lines)
         else:
@@ -170,6 +176,7 @@ def build_query(
         since=begin.timestamp() if begin else None,
         until=end.timestamp() if end else None,
         follow=follow,
+        with_processes=hook is None and not failed,
     )
 
 
@@ -223,15 +230,15 @@ def explain_missing_output(root: str | None, service: str) -> str:
 class LogPrinter:
     """A printer for the log lines of one service.
 
-    If `show_stream` is true, each line includes its stream name. If `hide_timestamps` is true,
+    The query decides which lines include their stream name. If `hide_timestamps` is true,
     timestamps are omitted.
     """
 
     def __init__(
-        self, service: str, *, show_stream: bool, as_json: bool, hide_timestamps: bool = False
+        self, service: str, query: LogQuery, *, as_json: bool, hide_timestamps: bool = False
     ) -> None:
         self._service = service
-        self._show_stream = show_stream
+        self._query = query
         self._as_json = as_json
         self._hide_timestamps = hide_timestamps
         self._decoder = SafeOutputDecoder()
@@ -257,7 +264,7 @@ class LogPrinter:
                 if self._hide_timestamps:
                     raw = strip_timestamp(line.raw)
                 elif whole:
-                    raw = format_as_text(line, with_stream=self._show_stream)
+                    raw = format_as_text(line, with_stream=self._query.labels(line.stream))
                 else:
                     raw = line.raw
                 if to_terminal:

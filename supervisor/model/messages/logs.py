@@ -2,6 +2,7 @@
 
 from msgspec import Struct
 
+from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from steadlib.messages import from_plain
 from supervisor.base.control.messages import OperatorRole, Request
 
@@ -15,6 +16,11 @@ class LogQuery(Struct, kw_only=True, frozen=True):
     since: float | None = None  # `since` and `until` are Unix times.
     until: float | None = None
     follow: bool = False
+    with_processes: bool = False  # Select the additional processes together with the main one.
+
+    def labels(self, stream: str) -> bool:
+        """Return whether the lines of a stream are shown with its name, to tell them apart."""
+        return self.every or (stream.startswith(PROCESS_HOOK_PREFIX) and stream != self.hook)
 
 
 class StreamedLine(Struct, array_like=True):

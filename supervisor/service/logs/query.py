@@ -9,9 +9,12 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, closing
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from hart.runtime.processes import PROCESS_HOOK_PREFIX, RELAY_LOG_PREFIX, SECOND_RUN_LOG
 from steadlib.errors import ErrorCode, NotFoundError
@@ -45,7 +48,8 @@ Logs = Mapping[str, Path]
 def find_logs(directory: Path, query: LogQuery) -> tuple[Logs, list[str]]:
     """Return the logs that a query selects, and the names of all existing logs.
 
-    Raise NotFoundError if the query names an unknown hook.
+    The selection includes the logs of processes that have printed nothing yet. Raise NotFoundError
+    if the query names an unknown hook.
     """
     hook = query.hook
     if (
@@ -59,13 +63,41 @@ def find_logs(directory: Path, query: LogQuery) -> tuple[Logs, list[str]]:
             next=f"use one of {', '.join(sorted(HOOK_NAMES))}",
         )
     existing = _find_existing_logs(directory)
-    if query.every:
-        selected = {name: path for name, path in existing.items() if name != FAILED_LOG_NAME}
-    else:
-        # The main process has two logs, because its instances alternate during updates.
-        requested_streams = {"run", SECOND_RUN_LOG} if hook in (None, "run") else {hook}
-        selected = {name: path for name, path in existing.items() if name in requested_streams}
+    # The output of a service that cannot start is missing, and the error for that explains why.
+    is_failing = FAILED_LOG_NAME in existing and not (directory.parent / "PID").exists()
+    expected = [] if is_failing and not query.follow else _list_process_streams(directory.parent)
+    streams = dict.fromkeys([*existing, *expected])
+    selected = {name: directory / f"{name}.log" for name in streams if _is_selected(name, query)}
     return selected, list(existing)
+
+
+def _is_selected(stream: str, query: LogQuery) -> bool:
+    if query.every:
+        return stream != FAILED_LOG_NAME
+    if query.hook in (None, "run"):
+        # The main process has two logs, because its instances alternate during updates.
+        is_main = stream in ("run", SECOND_RUN_LOG)
+        return is_main or (query.with_processes and stream.startswith(PROCESS_HOOK_PREFIX))
+    # `process-worker.2` is the second instance of `process-worker`.
+    is_instance = stream.startswith(PROCESS_HOOK_PREFIX) and stream.partition(".")[0] == query.hook
+    return stream == query.hook or is_instance
+
+
+def _list_process_streams(service_dir: Path) -> list[str]:
+    """Return the streams of a service's processes, which have no file until they print a line."""
+    with translate_os_errors(service_dir):
+        if not (service_dir / "run").exists():
+            return []
+        hooks = service_dir.glob(f"hooks/{PROCESS_HOOK_PREFIX}*")
+        return ["run", SECOND_RUN_LOG, *sorted(path.name for path in hooks)]
+
+
+def select_named_process(service_dir: Path, suffix: str, query: LogQuery) -> LogQuery:
+    """Narrow a query for `SERVICE.SUFFIX` to a process, if the suffix is one and not a group."""
+    hook = PROCESS_HOOK_PREFIX + suffix
+    if query.with_processes and hook in _list_process_streams(service_dir):
+        return replace(query, hook=hook, with_processes=False)
+    return query
 
 
 def _find_existing_logs(directory: Path) -> dict[str, Path]:
@@ -160,18 +192,21 @@ class LogReader:
     """
 
     def __init__(self, logs: Logs, query: LogQuery, *, whole_lines: bool = True) -> None:
-        self._logs, self._query, self._wants_whole_lines = logs, query, whole_lines
+        self._logs, self._query = logs, query
+        self._wants_whole_lines = whole_lines or any(map(query.labels, logs))
 
     def blocks(self) -> Iterator[LogBlock]:
         followers: dict[str, LogFollower] = {}
-        with translate_os_errors(next(iter(self._logs.values()))):
+        with ExitStack() as stack:
+            with translate_os_errors(next(iter(self._logs.values()))):
+                if self._query.follow:
+                    for stream, log in self._logs.items():
+                        followers[stream] = stack.enter_context(closing(LogFollower(log)))
+                lines = self._read_existing(followers)
+                while block := list(islice(lines, LINES_PER_BLOCK)):
+                    yield LogBlock(block)
             if self._query.follow:
-                followers = {stream: LogFollower(log) for stream, log in self._logs.items()}
-            lines = self._read_existing(followers)
-            while block := list(islice(lines, LINES_PER_BLOCK)):
-                yield LogBlock(block)
-        if self._query.follow:
-            yield from self._follow(followers)
+                yield from self._follow(followers)
 
     def _read_existing(self, followers: Mapping[str, LogFollower]) -> Iterator[LogLine]:
         query = self._query

@@ -175,3 +175,43 @@ def test_failed_option_conflicts_with_process_option(tmp_path: Path) -> None:
     failed = stead(Root(tmp_path), "svc", "logs", "web", "--failed", "--process", "worker")
     assert failed.returncode == 2
     assert "next: omit --process" in failed.stderr
+
+
+@pytest.fixture
+def quiet_service(tmp_path: Path) -> Root:
+    """Return the root of a service with a worker, neither of which has printed anything."""
+    root = Root(tmp_path / "root")
+    (root.service("web") / "hooks").mkdir(parents=True)
+    for name in ("run", "hooks/process-worker"):
+        (root.service("web") / name).touch()
+    return root
+
+
+@pytest.mark.parametrize(
+    ("arguments", "texts"),
+    [
+        (["web"], ["page", "process-worker: task", "process-worker.2: mail"]),
+        (["web.default"], ["page", "process-worker: task", "process-worker.2: mail"]),
+        (["web", "--hook=run"], ["page"]),
+        (["web", "--process=worker"], ["task", "process-worker.2: mail"]),
+        (["web.worker"], ["process-worker: task", "process-worker.2: mail"]),
+    ],
+)
+def test_logs_include_the_workers_unless_one_process_is_named(
+    quiet_service: Root, arguments: list[str], texts: list[str]
+) -> None:
+    for log, text in {"run": "page", "process-worker": "task", "process-worker.2": "mail"}.items():
+        write_log(quiet_service, "web", add_timestamps(f"{text}\n"), log)
+    lines = stead(quiet_service, "svc", "logs", *arguments).stdout.splitlines()
+    assert [line.partition(" ")[2] for line in lines] == texts
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [([], 0), (["--since=1h"], 0), (["--process=worker"], 0), (["--process=mailer"], 5)],
+)
+def test_a_process_without_output_is_no_error(
+    quiet_service: Root, options: list[str], code: int
+) -> None:
+    result = stead(quiet_service, "svc", "logs", "web", *options)
+    assert (result.returncode, result.stdout) == (code, "")

@@ -28,7 +28,12 @@ from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.messages.logs import GetJournal, GetLogs, StreamedLine
 from supervisor.service.instance import Service
 from supervisor.service.logs.line import LogLine
-from supervisor.service.logs.query import LogReader, build_missing_log_error, find_logs
+from supervisor.service.logs.query import (
+    LogReader,
+    build_missing_log_error,
+    find_logs,
+    select_named_process,
+)
 from supervisor.service.logs.reader import FOLLOW_POLL_S, strip_timestamp
 
 JOURNAL_LINES: Final = 20_000  # The maximum number of journal lines sent to another host.
@@ -50,8 +55,12 @@ async def iterate_in_thread[T](values: Iterator[T]) -> AsyncGenerator[T]:
 @handler()
 async def stream_logs(host: Host, request: GetLogs, _: ProgressCallback) -> AsyncGenerator[object]:
     """Stream batches of log lines, each line with its time, stream and raw bytes."""
-    name, _group = parse_service_name(request.name)
-    query = request.query
+    name, suffix = parse_service_name(request.name)
+    query = await run_in_thread(
+        partial(select_named_process, host.root.service(name), suffix, request.query),
+        name="finding logs",
+        nice=0,
+    )
     service = host.services.get(name)
     selected_logs, available_logs = await run_in_thread(
         partial(find_logs, host.root.service(name) / "logs", query), name="finding logs", nice=0

@@ -4,6 +4,7 @@ import pytest
 
 from depot.client.command_options import create_depot_client
 from stead.fleet.cli.routing import connect_depot
+from stead.fleet.cli.services import choose_process
 from stead.fleet.destination import read_fleet
 from stead.fleet.selector import Selector
 from stead.fleet.ssh.commands import list_service_hosts
@@ -50,6 +51,15 @@ def test_a_new_host_has_its_name_in_the_ring_unless_that_collides(
         for entry in connections.entries:
             connections.survey(entry)
         assert list(map(connections.introduce, connections.entries)) == shown
+
+
+@pytest.mark.parametrize(
+    ("argument", "process"), [("api", None), ("api.prod", None), ("api.worker", "worker")]
+)
+def test_logs_take_a_suffix_that_is_not_the_group_for_a_process(tmp_path, argument, process):
+    service = '[service.api]\nident = "t/api"\ngroup = "prod"\nroles = ["web"]'
+    fleet = read(tmp_path, 'fleet.name = "shop"\n[hosts]\n"me@a" = ["web", "depot"]\n' + service)
+    assert choose_process(fleet, argument, None) == process
 
 
 def test_logs_come_from_a_host_of_the_service(tmp_path):

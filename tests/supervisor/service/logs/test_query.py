@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from steadlib.compat import legacy_text
-from supervisor.service.logs.query import suggest_log_command
+from supervisor.model.messages.logs import LogQuery
+from supervisor.service.logs.query import LogReader, find_logs, suggest_log_command
 from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
 
 
@@ -41,3 +44,16 @@ def test_shortened_line_keeps_its_beginning_and_end() -> None:
     assert shortened.startswith("parsing [haproxy.cfg:21] : 'http-response'")
     assert shortened.endswith("but got 'add-headr'")
     assert shorten_line("short") == "short"
+
+
+def test_following_a_quiet_service_shows_the_first_line_of_its_worker(tmp_path: Path) -> None:
+    for name in ("run", "hooks/process-worker"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    query = LogQuery(follow=True, most=5, with_processes=True)
+    logs, _ = find_logs(tmp_path / "logs", query)
+    blocks = LogReader(logs, query, whole_lines=False).blocks()
+    assert not next(blocks).lines
+    (tmp_path / "logs").mkdir()
+    (tmp_path / "logs/process-worker.log").write_text("2026-01-31T12:00:00.000Z task\n")
+    assert [(line.stream, line.text) for line in next(blocks).lines] == [("process-worker", "task")]
