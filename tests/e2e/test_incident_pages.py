@@ -43,6 +43,9 @@ async def test_notification_links_to_the_events_and_the_incident_can_be_silenced
         extra_arguments=["--no-mdns", f"--notify=exec:{hook}"],
     ) as cluster:
         bad_release = cluster.install_release(2, fails="when told")
+        cluster.watcher.send_command(
+            "incident rules", pages=f"http://127.0.0.1:{cluster.gateways[0]}"
+        )
         token = cluster.watcher.send_command("sup token create", name="bob", role="operate")[
             "token"
         ]

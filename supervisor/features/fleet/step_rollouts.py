@@ -326,7 +326,7 @@ class StepRollouts:
         entry = next(
             (item for item in self._view.document.history if item.revision == revision), None
         )
-        author = entry.by if entry is not None and entry.by else "somebody"
+        author = entry.author if entry is not None and entry.author else "somebody"
         return f"{author}@fleet", f"revision {revision} of the fleet"
 
     def _build_open(

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from steadlib.cli.duration import format_duration
 from steadlib.compat import legacy_text
 from steadlib.errors import InputError, SteadError, with_next
+from steadlib.http.loopback import is_loopback
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
 from steadlib.recovery import Recovery, classify_error
 from steadlib.wire import decode_map
@@ -291,12 +292,12 @@ class Notifier(HostPart):
         )
 
     def _get_gateway_url(self) -> str:
-        """Return the base URL of this host's HTTP gateway, or "" if it has none."""
+        """Return the base URL of this host's HTTP gateway, or "" if other machines have none."""
         sys = self._host.sys
-        if not sys.http_gateway_port:
+        address = sys.ip if sys.http_gateway_ip in WILDCARD_ADDRESSES else sys.http_gateway_ip
+        if not sys.http_gateway_port or is_loopback(address):
             return ""
         scheme = "https" if self._host.settings.http.key else "http"
-        address = sys.ip if sys.http_gateway_ip in WILDCARD_ADDRESSES else sys.http_gateway_ip
         return f"{scheme}://{format_listen_address((address, sys.http_gateway_port))}"
 
     def _collect_expiry_times(self) -> tuple[dict[str, float], dict[str, str]]:
