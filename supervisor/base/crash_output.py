@@ -20,6 +20,12 @@ SCRIPT_FAILURE_PATTERN: Final = re.compile(
     r"^npm (?:ERR!|error) (?:code ELIFECYCLE|Lifecycle script )"
     r"|^\s*(?:ELIFECYCLE|error)\s+Command failed"
 )
+# The first line of an error message that can be followed by details, hints or a closing remark:
+# an exception such as `django.db.utils.ProgrammingError: …`, or a line with the level of an error.
+CAUSE_LINE_PATTERN: Final = re.compile(
+    r"^(?:\w+(?:\.|::))+[A-Z]\w*: |^\w*(?:Error|Exception): |\b(?:ERROR|FATAL): "
+    r"|^(?:error|fatal): "
+)
 SCRIPT_REPORT_LINES_MAX: Final = 20  # npm's report, the longest, has about 12 lines.
 
 
@@ -29,6 +35,14 @@ def strip_script_report(lines: list[str]) -> list[str]:
         if SCRIPT_FAILURE_PATTERN.search(lines[index]):
             return lines[:index]
     return lines
+
+
+def find_cause_line(lines: list[str]) -> str:
+    """Return the last line that states an error, or else the last line."""
+    for line in reversed(lines):
+        if ERROR_LINE_PATTERN.search(line) or CAUSE_LINE_PATTERN.search(line):
+            return line
+    return lines[-1]
 
 
 def strip_stack_trace(lines: list[str], max_lines: int) -> list[str]:

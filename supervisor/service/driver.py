@@ -53,7 +53,7 @@ from supervisor.model.lifecycle.events import (
 )
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.instance import Service
-from supervisor.service.last_failure import append_failure_cause
+from supervisor.service.last_failure import CAUSE_LINES, append_failure_cause
 from supervisor.service.run.process import KILL, TERM
 from supervisor.service.run.requests import wait_for_requests
 from supervisor.service.status import list_conflicts
@@ -335,7 +335,7 @@ class ServiceDriver:
         cause = append_failure_cause(
             reason,
             service.port_conflict.reason if starting else "",
-            service.start_log.last_lines(),
+            service.start_log.last_lines(CAUSE_LINES),
             out_of_memory=out_of_memory,
         )
         service.start_log.record_failure(cause)

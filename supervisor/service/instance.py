@@ -518,7 +518,9 @@ class Service:
         # If a rollout's switch is still waiting in the queue, the failure belongs to the release or
         # configuration that is being replaced. It must not count against the rollout.
         if not self._queued_switches:
-            self.host.rollout_driver.on_failure(self, reason)
+            has_failed_log = starting or not self.machine.passed_trial
+            log_command = f"stead logs {self.name}" + (" --failed" if has_failed_log else "")
+            self.host.rollout_driver.on_failure(self, reason, log_command=log_command)
         if self.state_trial.on_failure(reason):
             self.send(Event.RESTART, self.records.update_message)
         else:

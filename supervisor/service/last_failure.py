@@ -21,13 +21,14 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from steadlib.limits import FACT_REASON_MAX, KIB, LOG_QUOTE_CHARS, LOG_QUOTE_LINES, LOG_TAIL_BYTES
 from supervisor.base import clock
-from supervisor.base.crash_output import strip_stack_trace
+from supervisor.base.crash_output import find_cause_line, strip_stack_trace
 from supervisor.base.text import shorten_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.lifecycle.job_runs import Run, describe_exit
+from supervisor.model.lifecycle.state import Outage
 from supervisor.service.logs.reader import (
     FAILED_LOG_NAME,
     TIMESTAMP_LENGTH,
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
 # The maximum output kept from a failed start. This is enough for a long stack trace, but not for a
 # full configuration dump.
 FAILED_START_MAX: Final = 64 * KIB
+CAUSE_LINES: Final = 15  # How far from the end of the output an error message still explains it.
 TRACE_LINES: Final = 60  # The number of trailing output lines searched for the cause of a crash.
 
 
@@ -137,12 +139,11 @@ def append_failure_cause(
     """Return a one-line rollback reason with the process's exit and its likely cause.
 
     `conflict` describes another process that occupies the service's port. Without a conflict, the
-    last line of output is used, because programs and tracebacks usually end with the cause. That
-    does not hold for a process killed by the OOM killer.
+    cause is taken from the last lines of output, unless the OOM killer has ended the process.
     """
     cause = conflict
     if not cause and last_lines and not out_of_memory:
-        cause = last_lines[-1]
+        cause = find_cause_line(last_lines)
     if not cause or cause in reason:
         return reason
     return f"{reason}: {cause}"
@@ -153,16 +154,17 @@ class FailureReporter:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        # The state machine's failure and its report, cached to keep the report's timestamps stable.
-        self._cached: tuple[object, ServiceFailure] | None = None
+        # The state machine's outage and its report, cached to keep the report's timestamps stable.
+        self._cached: tuple[Outage, ServiceFailure] | None = None
         # The last failed run, unless a successful run has followed it.
         self._failed_run: tuple[Run, ServiceFailure] | None = None
 
     def get_current(self) -> ServiceFailure | None:
         """Return the current failure of the service or of one of its workers, if any."""
-        machine = self._service.machine
-        if machine.serving and self._service.failing_processes:
-            machine = self._service.failing_processes[0].machine
+        process = self._service
+        if process.machine.serving and process.failing_processes:
+            process = process.failing_processes[0]
+        machine = process.machine
         if machine.outage is None or machine.serving:
             return None
         failed_at, reason, out_of_memory = machine.outage
@@ -172,11 +174,14 @@ class FailureReporter:
                 reason = self._append_last_output(reason)
             since = clock.wall() - (clock.now() - failed_at)  # Convert to a Unix time.
             report = self._build_report(since, reason, out_of_memory=out_of_memory)
+            if self._cached is not None and self._cached[0].since == failed_at:
+                # Only the reason of the outage has changed.
+                report = replace(self._cached[1], reason=report.reason, out_of_memory=out_of_memory)
             self._cached = (machine.outage, report)
         _, report = self._cached
         # An exit is diagnosed after the failure, which adds the last output or a port's owner.
-        cause = self._service.start_log.failure_cause
-        has_exited = machine is self._service.machine and machine.consecutive_failures > 0
+        cause = process.start_log.failure_cause
+        has_exited = machine.consecutive_failures > 0
         if has_exited and report.reason == reason and cause.startswith(f"{reason}: "):
             return replace(report, reason=self._to_message(cause))
         return report

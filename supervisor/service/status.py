@@ -41,7 +41,7 @@ def build_service_row(service: Service, to_wall_time: Callable[[float], float]) 
     """
     machine, spec, choice = service.machine, service.spec, service.records.current.choice
     account = service.run.prepared.account if service.run.prepared is not None else None
-    state_since = machine.state_since
+    state_since = machine.health_changed_at or machine.state_since
     if machine.outage and machine.state is ServiceState.CRASH_LOOPING:
         state_since = machine.outage.since  # The time at which the failures began.
     quarantine = find_current_quarantine(service)

@@ -137,9 +137,16 @@ class RolloutDriver(HostPart):
     def describe_outdated(self, group: ServiceGroup) -> str:
         return self.observed.describe_outdated(group)
 
-    def on_failure(self, service: Service, reason: str) -> None:
-        """Record that a local service has crashed or become unhealthy."""
+    def on_failure(self, service: Service, reason: str, *, log_command: str = "") -> None:
+        """Record that a local service has crashed or become unhealthy.
+
+        `log_command` shows the failure's output. It is added to the reason if the group belongs to
+        a fleet, because only this host knows which log has that output.
+        """
         member = self.local_members.get(service.spec.service_group)
+        rollout = self.observed.get_rollout(service.spec.service_group)
+        if log_command and rollout is not None and rollout.mark is not None:
+            reason += f"; for its output, run {log_command}"
         if member is not None and member.record_failure(reason):
             self._wakeup.set()
 

@@ -107,7 +107,7 @@ MAX_DECISIONS: Final = 20
 
 
 class Outage(NamedTuple):
-    """The time and reason at which a service stopped working."""
+    """The time at which a service stopped working, and the reason for its latest failure."""
 
     since: float
     reason: str
@@ -128,6 +128,8 @@ class StateMachine:
     should_run: bool = False  # Whether the service should be running.
     plan: ServicePlan = field(default_factory=ServicePlan)
     state_since: float = 0.0  # The time at which the current state was entered.
+    # The time at which the ready service last became unhealthy or recovered, if it has.
+    health_changed_at: float | None = None
     up_since: float | None = None  # The start time of the process.
     deadline: float | None = None  # The time at which `tick()` next acts.
     stopped_by_failure: bool = False  # Whether a failure caused the current stop.
@@ -335,8 +337,8 @@ class StateMachine:
         self.begin_waiting(event.reason)
 
     def on_blocked(self, event: ServiceEvent) -> None:
-        if event.is_persistent_error and self.outage is None:
-            self.outage = Outage(self.now, event.reason)
+        if event.is_persistent_error:
+            self.record_outage(event.reason)
         if event.reason != self.reason:
             self.report(ServiceState.WAITING, event.reason)
 
@@ -554,12 +556,17 @@ class StateMachine:
         self.checks = self.checks.add_result(
             event.check, failures=self.plan.health_failures, successes=successes
         )
+        is_unhealthy = self.health is ServiceHealth.UNHEALTHY
+        if self.state is ServiceState.READY and is_unhealthy and event.check not in PASSING_RESULTS:
+            self.record_outage(event.reason)
+            self.set_reason(f"{self.health}: {event.reason}")
         if self.health is not previous_health and self.state is ServiceState.READY:
             self.report(self.state, f"{self.health}: {event.reason}")
+            if ServiceHealth.UNHEALTHY in (previous_health, self.health):
+                self.health_changed_at = self.now
             if self.serving:
                 self.outage = None
-            if self.health is ServiceHealth.UNHEALTHY:
-                self.outage = self.outage or Outage(self.now, event.reason)
+            if is_unhealthy:
                 self.emit(Failed(f"unhealthy: {event.reason}"))
         if self.is_unresponsive:
             self.emit(
@@ -854,7 +861,7 @@ class StateMachine:
         self.stopped_by_failure = True
         self.consecutive_failures += 1
         self.recent_failures.append(Failure(self.now, reason))
-        self.outage = self.outage or Outage(self.now, reason, out_of_memory)
+        self.record_outage(reason, out_of_memory=out_of_memory)
         self.emit(
             Failed(
                 reason,
@@ -862,6 +869,11 @@ class StateMachine:
                 out_of_memory=out_of_memory,
             )
         )
+
+    def record_outage(self, reason: str, *, out_of_memory: bool = False) -> None:
+        """Begin an outage, or give the one in progress its present reason."""
+        since = self.now if self.outage is None else self.outage.since
+        self.outage = Outage(since, reason, out_of_memory)
 
     def reset_failures(self) -> None:
         """Reset the count of consecutive failures."""
@@ -875,6 +887,7 @@ class StateMachine:
         """Enter a state and clear the previous state's deadline."""
         self.state = state
         self.state_since = self.now
+        self.health_changed_at = None
         self.deadline = None
         self.is_warming_up = False
         self.stall_allowance = StallAllowance()

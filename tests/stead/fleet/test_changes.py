@@ -7,6 +7,8 @@ import pytest
 
 from hart.keys.format import generate_signing_pair
 from supervisor.cluster.rollout.driver import AFTERMATH_S
+from supervisor.features.fleet.core.state import Checkout
+from supervisor.features.fleet.messages import PublishFleet
 from supervisor.service.balancers.registrar import BALANCER_POLL_S
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
@@ -158,6 +160,30 @@ def test_a_failed_change_keeps_what_it_removes_and_what_it_adds(fleet):
     assert not any(host.process("db") for host in fleet.hosts)
 
 
+def test_a_failed_migration_names_its_cause_and_a_log_that_has_its_output(fleet):
+    apply(fleet, build_file(declare("web")))
+    bad = fleet.publish("t/web/2", {"hooks/release": "#!/bin/sh\n"}, channel="unstable")
+    for host in fleet.hosts:
+        host.stub_hook("web", "release", fails(1, "db.errors.NoColumn: price\nHINT: add it"))
+    result = apply(fleet, build_file(declare("web", ident=bad)), code=11)
+    assert "db.errors.NoColumn: price" in result.stderr
+    assert "stead logs web --failed" in result.stderr
+    logs = [host.stead("svc", "logs", "web", "--failed").stdout for host in fleet.hosts]
+    assert "HINT: add it" in "".join(logs)
+
+
+def test_a_rollout_is_attributed_to_the_deployer_behind_the_login(fleet, monkeypatch):
+    apply(fleet, build_file(declare("web", 'word = "old"')))
+    checkout = Checkout(by="Ann", commit="a" * 40, committed_at=0, dirty=False, file_hash="b" * 64)
+    monkeypatch.setattr("supervisor.cli.options.get_login_name", lambda: "root")
+    monkeypatch.setattr(
+        "stead.fleet.apply.PublishFleet",
+        lambda **fields: PublishFleet(**fields | {"checkout": checkout}),
+    )
+    apply(fleet, build_file(declare("web", 'word = "new"')))
+    assert fleet.hosts[0].send_command("deploy status", group="web.default")["by"] == "Ann@fleet"
+
+
 def test_a_change_that_failed_for_a_passing_reason_succeeds_only_with_a_retry(fleet):
     apply(fleet, build_file(declare("web", 'word = "old"')))
     edited = build_file(declare("web", 'word = "new"'))
@@ -190,6 +216,20 @@ def test_an_at_once_service_stays_on_the_release_that_a_revert_has_restored(flee
     apply(fleet, before)
     fleet.wait(150)
     assert serves(fleet, "web", release=old)
+
+
+def test_unpinning_a_promoted_hotfix_never_starts_the_former_release(fleet):
+    settings = 'update_strategy = "rolling"'
+    before = build_file(declare("web", "", settings=settings))
+    apply(fleet, before)
+    hotfix = fleet.publish("t/web/2", channel="unstable")
+    apply(fleet, build_file(declare("web", "", settings=settings, ident=hotfix)))
+    fleet.publish("t/web/2")
+    count = len(fleet.processes)
+    apply(fleet, before)
+    fleet.wait(150)
+    assert serves(fleet, "web", release=hotfix)
+    assert {process.config["release"] for process in fleet.processes[count:]} <= {hotfix}
 
 
 def test_a_job_that_a_host_has_never_run_follows_each_edit(fleet):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from supervisor.base.crash_output import strip_stack_trace
+from supervisor.base.crash_output import find_cause_line, strip_stack_trace
 from tests.support.crash_output import NODE_14_UNDER_NPM
 
 NODE = [
@@ -49,3 +49,17 @@ def test_stripping_stack_trace_leaves_error_message_as_last_line(
     lines: list[str], cause_index: int
 ) -> None:
     assert strip_stack_trace(lines, max_lines=3)[-1] == lines[cause_index]
+
+
+@pytest.mark.parametrize(
+    ("lines", "cause_index"),
+    [
+        (["psycopg.errors.UndefinedColumn: no x", "LINE 1: SELECT x", "               ^"], 0),
+        (["KeyError: 1", "sqlalchemy.exc.OperationalError: no", "(Background on this: URL)"], 1),
+        (["rails aborted!", "PG::UndefinedTable: no t", "(See full trace with --trace)"], 1),
+        (["BEGIN", "psql:up.sql:3: ERROR:  no t", "HINT:  create it", "ROLLBACK"], 1),
+        (["starting", "cannot open config.json"], 1),
+    ],
+)
+def test_cause_is_the_error_and_not_the_details_that_follow_it(lines, cause_index):
+    assert find_cause_line(lines) == lines[cause_index]

@@ -173,9 +173,15 @@ def update_incidents(
             first_seen = now
         was_reported = previous is not None and previous.is_reported
         tracked_symptom = symptom
-        if previous is not None and was_reported:  # Keep the reported cause and its alert.
+        if previous is not None and was_reported:
+            # The cause is the present one, but the incident keeps its start and its alert.
+            failure = replace(
+                previous.symptom.failure,
+                reason=symptom.failure.reason,
+                out_of_memory=symptom.failure.out_of_memory,
+            )
             tracked_symptom = replace(
-                symptom, failure=previous.symptom.failure, alert_topic=previous.symptom.alert_topic
+                symptom, failure=failure, alert_topic=previous.symptom.alert_topic
             )
         explained_at = now if symptom.cause_key else 0.0
         if previous and not symptom.cause_key and abs(now - previous.explained_at) < RECOVERY_S:

@@ -539,3 +539,16 @@ def test_incident_resolved_during_a_network_outage_is_not_sent_later():
     }
     assert assign_events([alert, resolution], b"2", reports, 600) == EventAssignment()
     assert assign_events([alert], b"2", reports, 600).send == (alert,)
+
+
+def test_a_changing_cause_updates_the_incident_and_sends_no_further_alert():
+    def list_symptoms(now):
+        failure = replace(FAILURE, reason=f"attempt {now}", since=now)
+        return [replace(make_symptom(), failure=failure)]
+
+    assert len(collect_alerts(list_symptoms)) == 1
+    incidents = {}
+    for now in (100, 200, 300):
+        incidents = update_incidents(incidents, list_symptoms(now), (), now)
+    (incident,) = incidents.values()
+    assert (incident.symptom.failure.reason, incident.symptom.failure.since) == ("attempt 300", 200)
