@@ -121,10 +121,10 @@ def summarize_state(state: BackupState) -> BackupState:
 def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:
     state = report.state
     is_catching_up = now_s - report.responsible_since < BACKUP_GRACE_MIN_S
-    if state.place == HOST_PLACE:
-        # The data of a stopped service does not change, and one that has just started catches up.
-        if not report.is_responsible or (is_catching_up and not state.problem):
-            return ""
+    # The data of a stopped service does not change, and one that has just started catches up.
+    may_be_old = not report.is_responsible or (is_catching_up and not state.problem)
+    if state.place == HOST_PLACE and may_be_old:
+        return ""
     if is_catching_up and not state.tested:  # A handover or a restart has cut the first test short.
         state = replace(state, tested=state.saved)
     if warning := state.get_warning(schedule, now_s):
