@@ -65,7 +65,7 @@ class TrafficGate:
     returns the IDs of the members that have not been updated.
 
     The update must not begin until `has_baseline` is true, and is not done until `wait_reason` is
-    empty. `is_checking` is true while the new instance is checked. `failure` is set if it fails.
+    empty. `is_checking` is true while the new instance is checked.
     """
 
     def __init__(
@@ -93,11 +93,19 @@ class TrafficGate:
         self._recovery_deadline: float | None = None
         self.has_baseline = self.is_checking = False
         self.wait_reason = "measuring the responses before the update"
-        self.failure = ""
+        self._failure = ""
+        self._is_inconclusive = False
         self.held_s = 0.0  # How long the checks have delayed the handover to the new instance.
         if policy.traffic_check is not TrafficCheck.OFF:
             service.overlap.hold_handover()
         self._task = service.error_boundary.spawn(self._run, "traffic check")
+
+    @property
+    def failure(self) -> str:
+        """Why the new instance fails. After an inconclusive check, the rest of the turn counts."""
+        if not self._failure and self._is_inconclusive and self._watch is not None:
+            return self._watch.judge.regression
+        return self._failure
 
     def close(self, *, is_approved: bool) -> None:
         """Stop checking. A new instance that is not approved never replaces the old one."""
@@ -109,8 +117,7 @@ class TrafficGate:
         """End the checks with the responses so far, because the deadline of the turn is near."""
         self._warn("ending the traffic check early, because --deadline leaves no time for it")
         self._task.cancel()
-        if self._watch is not None and self._policy.traffic_check is not TrafficCheck.OFF:
-            self.failure = self._watch.judge.regression
+        self._is_inconclusive = self._policy.traffic_check is not TrafficCheck.OFF
         self._finish()
 
     async def _run(self) -> None:
@@ -121,10 +128,10 @@ class TrafficGate:
             if self._has_other_problem():  # The update may be what ends that problem.
                 self._recovery_deadline = clock.now()
             self.has_baseline = True
-            self.failure = await self._check_responses_until_decided()
+            self._failure = await self._check_responses_until_decided()
             if not self.failure:
                 self._service.overlap.release_handover(is_approved=True)
-                self.failure = await self._check_counter()
+                self._failure = await self._check_counter()
         self._finish()
 
     async def _await_end_of_outage(self) -> None:
@@ -298,6 +305,7 @@ class TrafficGate:
                 self._service.published.set_split(None)
                 if responses == NO_SPLIT_RESPONSES and self._has_traffic:
                     self._warn("the reverse proxy reported no requests to compare; it may be old")
+                self._is_inconclusive = verdict.is_inconclusive
                 return verdict.failure
         raise InstanceChangedError
 

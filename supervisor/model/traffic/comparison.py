@@ -50,14 +50,19 @@ BASELINE_NAME: Final = "before the update"
 
 
 class TrafficVerdict(Struct, frozen=True):
-    """The state of a comparison. `failure` describes why the candidate is worse, if it is."""
+    """The state of a comparison. `failure` describes why the candidate is worse, if it is.
+
+    A pass `is_inconclusive` if the time for more evidence has run out.
+    """
 
     is_final: bool = False
     failure: str = ""
+    is_inconclusive: bool = False
 
 
 UNDECIDED: Final = TrafficVerdict()
 PASSED: Final = TrafficVerdict(is_final=True)
+INCONCLUSIVE: Final = TrafficVerdict(is_final=True, is_inconclusive=True)
 
 
 def fail(reason: str) -> TrafficVerdict:
@@ -121,7 +126,9 @@ class SplitComparison:
             return UNDECIDED
         # Latency is judged last, because a new instance is slow until its caches are warm.
         slowdown = evidence.describe_slowdown(total.candidate, total.control, CONTROL_NAME)
-        return fail(slowdown) if self.checks_latency and slowdown else PASSED
+        if self.checks_latency and slowdown:
+            return fail(slowdown)
+        return PASSED if may_extend else INCONCLUSIVE
 
     def _is_round_over(self, responses: SplitResponses, elapsed_s: float) -> bool:
         step = STEPS[self.round]
@@ -155,7 +162,7 @@ class BaselineComparison(Struct, kw_only=True):
         candidate = responses.candidate
         elapsed_s = now - self.started_at
         if elapsed_s >= self.duration_s + EXTENSION_MAX_S:
-            return fail(self.judge.regression) if self.judge.regression else PASSED
+            return fail(self.judge.regression) if self.judge.regression else INCONCLUSIVE
         is_hanging = responses.candidate_pending > max(evidence.MIN_REQUESTS, candidate.requests)
         if self.judge.is_suspicious or is_hanging or elapsed_s < self.duration_s:
             return UNDECIDED
