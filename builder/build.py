@@ -25,6 +25,7 @@ from builder.conda.lock import get_lock_path
 from builder.execution.builddir import claimed
 from builder.execution.deps import ResolvedDependencies
 from builder.execution.environment import epoch_to_release, release_to_epoch
+from builder.execution.faults import Fault
 from builder.execution.host_tools.host_packages import HostPackage
 from builder.execution.options import Options, apply_plan_format
 from builder.execution.process import interruptible
@@ -243,7 +244,7 @@ def build_place(place: PlanPlace, options: Options, target: Target, reporter: Re
     options = apply_plan_format(options, plan.build.format)
     inputs = BuildInputs(place, plan, resolved, replace(options, target=target))
     for warning in describe_missing_files(inputs.scope):
-        reporter.warning(warning)
+        reporter.fault(Fault.MISSING_FILES, warning)
     # Resolving the dependencies can take minutes.
     current_folder = read_folder(place.directory, schema_file=plan.schema_file)
     if (read_text(place.file), prepare_for_packaging(plan, current_folder)) != (text, folder):

@@ -7,7 +7,7 @@ one edit is enough.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct, to_builtins
 
@@ -36,11 +36,13 @@ class MissingLine(Struct, frozen=True, kw_only=True):
 
 def refuse_missing_lines(source: str, missing_lines: Iterable[MissingLine]) -> None:
     """Raise one error that names all of the lines, if there are any."""
-    lines = list(missing_lines)
-    if not lines:
-        return
+    if lines := list(missing_lines):
+        raise build_lines_error(source, lines)
+
+
+def build_lines_error(source: str, lines: Sequence[MissingLine]) -> ConflictError:
     reasons = "; ".join(line.reason for line in lines)
-    raise ConflictError(
+    return ConflictError(
         source,
         f"needs a decision: {reasons}",
         next="; ".join(line.describe_remedy() for line in lines),

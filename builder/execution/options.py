@@ -62,6 +62,7 @@ class Options:
     image_values: Mapping[str, bytes] | None = field(default=None, repr=False)
     # The layer cache that holds an image from the user's machine, and the hash of its inputs.
     received_image: tuple[str, str] | None = None
+    provided_keys: tuple[str, ...] = ()  # The configuration keys that the deployment sets.
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
     uses_plan_format: bool = False  # Whether the plan's `format` chooses among several `formats`.

@@ -9,18 +9,19 @@ from __future__ import annotations
 import re
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
 from msgspec import Struct
 
+from builder.execution.faults import Fault
 from builder.execution.process import TAIL_LINE_LENGTH_MAX, Log, tail
 from builder.plan.private_content import without_credentials
 from steadlib.cli.console import DIM, GREEN, RED, colorize, supports_color, warn, write_stderr_line
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.live_line import LiveLine, LoggedLine
-from steadlib.errors import SteadError
+from steadlib.errors import BuildError, SteadError
 from steadlib.files import translate_os_errors
 
 # This prefix is a log format: a line that starts with it is also reported as a warning.
@@ -36,7 +37,7 @@ class Reporter:
     """The progress display for one build.
 
     The `on_step_start` callback receives the name of each step as it starts. A brief reporter omits
-    the progress of a build that goes well.
+    the progress of a build that goes well. Each of the `refused_faults` fails the build.
     """
 
     def __init__(
@@ -45,9 +46,11 @@ class Reporter:
         verbose: bool = False,
         is_brief: bool = False,
         on_step_start: Callable[[str], None] = lambda _step: None,
+        refused_faults: Collection[str] = (),
     ) -> None:
         self.verbose = verbose
         self._is_brief = is_brief
+        self._refused_faults = refused_faults
         self.on_step_start = on_step_start
         self.live_line: LiveLine | LoggedLine | None = None
         self._log: Log | None = None
@@ -71,6 +74,13 @@ class Reporter:
 
     def warning(self, text: str) -> None:
         warn(text)
+
+    def fault(self, fault: Fault, text: str) -> None:
+        """Warn about a fault, or raise BuildError if this build refuses it."""
+        if fault in self._refused_faults:
+            advice = f"correct that; or to deploy it anyway, add --accept {fault}"
+            raise BuildError("the build", f"is not deployed: {text}", next=advice, fault=str(fault))
+        self.warning(text)
 
     def warn_once(self, text: str) -> None:
         if text not in self._noted:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from builder.execution import process
 from builder.execution.builddir import remove
+from builder.execution.faults import Fault
 from builder.execution.reporter import Reporter, Tee
 from builder.execution.sandbox.passed_variables import RedactingWriter
 from builder.image import arguments
@@ -161,10 +162,11 @@ def _run_engine(job: ImageJob, engine: Engine, cache: LayerCache, directory: Pat
         src = directory / "src"
         _copy_context(job, src)
         if names := _list_private_files(image, engine, src):
-            reporter.warning(
+            reporter.fault(
+                Fault.PRIVATE_FILES,
                 "the image may get files that look like credentials or local databases: "
                 f"{folder.abbreviate_names(names)}; list them in .dockerignore or, if the image "
-                "needs them, in include = [...] under [image]"
+                "needs them, in include = [...] under [image]",
             )
         if values:
             reporter.note(f"passing to {engine.name}: {', '.join(sorted(values))}")
@@ -216,7 +218,7 @@ def _copy_context(job: ImageJob, src: Path) -> None:
     if note:
         job.reporter.note(note)
     for warning in folder.describe_missing_content(application, selection):
-        job.reporter.warning(warning)
+        job.reporter.fault(Fault.MISSING_FILES, warning)
     for path in (image.dockerfile, image.context):
         if not (src / path).exists():
             raise NotFoundError(
@@ -256,5 +258,7 @@ def _copy_history(job: ImageJob, src: Path) -> None:
         ("read-tree", "HEAD"),
     ):
         if not (result := run_git_command(src, *command)).ok:
-            job.reporter.warning(f"the build context lacks .git: {result.reason}")
+            job.reporter.fault(
+                Fault.MISSING_FILES, f"the build context lacks .git: {result.reason}"
+            )
             return

@@ -66,9 +66,13 @@ def read_sources(
 
 def _read_folder_source(reader: TableReader) -> FolderSource:
     """Parse a source that copies a directory of the application."""
-    path = reader.take_text(
-        "folder", required=True, pattern=RELATIVE, what="a path inside the application directory"
-    )
+    description = "a path inside the application directory"
+    if str(reader.left.get("folder")).startswith(".."):
+        description += (
+            "; to share code, move the plan to habitat/NAME/ in the repository's root, which then "
+            "is that directory"
+        )
+    path = reader.take_text("folder", required=True, pattern=RELATIVE, what=description)
     include = reader.take_texts(
         "include", pattern=RELATIVE, what="a path inside this source directory"
     )

@@ -24,6 +24,7 @@ from builder.execution.deps import (
     read_signer,
     try_install,
 )
+from builder.execution.faults import Fault
 from builder.execution.options import Options
 from builder.execution.reporter import Reporter
 from builder.execution.sandbox.isolation import Isolation
@@ -113,8 +114,9 @@ def _warn_if_yanked(package: InstalledPackage, options: Options, reporter: Repor
 
     try:
         if asyncio.run(is_yanked(package, options, reporter.note_once)):
-            reporter.warning(
-                f"conda.lock pins {package.ident}, which was yanked; next: stead plan pin"
+            reporter.fault(
+                Fault.YANKED_PACKAGES,
+                f"conda.lock pins {package.ident}, which was yanked; next: stead plan pin",
             )
     except (DeniedError, UnavailableError) as error:
         reporter.note_once(f"cannot check whether {package.ident} was yanked: {error.cause}")

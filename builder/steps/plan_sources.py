@@ -11,6 +11,7 @@ from pathlib import Path
 from builder.build_state import Session
 from builder.conda.tools import adapt_environ
 from builder.execution.environment import select_native
+from builder.execution.faults import Fault
 from builder.execution.reporter import WARNING_PREFIX, Tee
 from builder.plan.private_names import ENV_FILE_NAME, is_example
 from builder.plan.source import LockSource
@@ -164,7 +165,8 @@ def copy_directories(session: Session, log: Tee) -> None:
         for warning in folder.describe_missing_content(
             folder.resolve_source_dir(source, session.plan_location.application), selection
         ):
-            log.line(f"{WARNING_PREFIX}{warning}")
+            log.line(warning)
+            session.reporter.fault(Fault.MISSING_FILES, warning)
 
 
 def verify(downloads: list[CachedSource], log: Tee) -> None:

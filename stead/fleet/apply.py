@@ -21,19 +21,20 @@ one published declaration. `FORMAT` is the version of its format that this comma
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hart.runtime.postgresql_variant import read_declared_variant
 from stead.fleet import placement, takeover
 from stead.fleet.backups.plan import describe_transfers, refuse_unprotected_data
 from stead.fleet.backups.restoration import run_restorations
 from stead.fleet.certificates import fetch_certificates, run_certificate_steps
-from stead.fleet.checks import build_removed_drafts, check_references
+from stead.fleet.checks import build_removed_drafts, check_scope, find_reference_errors
 from stead.fleet.commits import Clone
-from stead.fleet.configuration import build_drafts
+from stead.fleet.configuration import build_drafts, describe_unowned_keys
 from stead.fleet.confirmation import confirm_fleet
 from stead.fleet.data_keys import BackupEntry
 from stead.fleet.fleet_file import FleetFile
@@ -44,13 +45,15 @@ from stead.fleet.packages.site import HostSteps, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan import FleetPlan, PlanInputs, build_plan, hide_placeholders
 from stead.fleet.plan_text import show_steps
-from stead.fleet.postgresql_versions import choose_plans
+from stead.fleet.postgresql_versions import choose_plans, list_new_clients
+from stead.fleet.refusals import refuse_all
+from stead.fleet.review import find_mistakes, find_structural_errors, review_file
 from stead.fleet.ring import Ring, RingState, build_too_old_error
-from stead.fleet.secrets.ignored_values import describe_ignored_values
+from stead.fleet.secrets.ignored_values import find_ignored_values
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
 from stead.fleet.summary import describe_services, list_other_addresses
-from stead.fleet.verdicts import fetch_verdicts, require_valid, stage_configs
+from stead.fleet.verdicts import fetch_verdicts, find_invalid_groups, stage_configs
 from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
 from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import (
@@ -122,12 +125,11 @@ def apply_to_ring(
     # If this checkout lacks the last applied commit, the first step asks to confirm undoing it.
     plan.steps[:0] = plan_undo(plan, options)
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
+    if options.dry_run:  # A real run is refused with these.
+        plan.drift.extend(map(with_next, plan.secrets.obstacles))
     show_plan(plan, releases, options)
     revision, addresses = plan.state.fleet.revision, list[str]()
-    if options.dry_run:
-        for obstacle in plan.secrets.obstacles:
-            warn(with_next(obstacle))
-    else:
+    if not options.dry_run:
         try:
             revision = run_plan(ring, plan, options, site.host_steps)
         finally:
@@ -143,7 +145,16 @@ def apply_to_ring(
             addresses = list_other_addresses(fleet, changed)
             if site.finish is not None:
                 site.finish()
+        if plan.unmet:  # The steps may have resolved it, for example by restoring a secret.
+            state, options = ring.fetch_state(fleet.aws_roles), replace(options, rotated_secrets=())
+            require_met(read_plan(ring, built_fleet, state, options, setup, releases), revision)
     return show_result(plan, setup, revision, options, addresses)
+
+
+def require_met(plan: FleetPlan, revision: int) -> None:
+    if plan.unmet:
+        cause = f"is deployed, but differs from the file: {'; '.join(plan.unmet)}"
+        raise UnavailableError(f"revision {revision} of the fleet", cause)
 
 
 def prepare_file(
@@ -151,14 +162,30 @@ def prepare_file(
 ) -> tuple[FleetFile, RingState, Releases]:
     """Return the file with its backups, the ring's state after any builds, and the releases."""
     state = ring.fetch_state(written.aws_roles)
-    check_references(written, state)
-    fleet = choose_plans(prepare_backups(ring, written, state, options, setup), state)
+    check_scope(written, state)
+    if any(find_reference_errors(written, state)):  # The review names the other mistakes too.
+        review_file(written, state, setup, is_rollback=options.may_undo)
+    fleet = choose_versions(prepare_backups(ring, written, state, options, setup), state)
     releases = find_releases(ring, fleet, state, options, setup, site)
     if releases.steps and not options.dry_run:  # The ring may have changed during a build.
         earlier, state = state, ring.fetch_state(fleet.aws_roles)
         if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
-            fleet = choose_plans(prepare_backups(ring, written, state, options, setup), state)
+            fleet = choose_versions(prepare_backups(ring, written, state, options, setup), state)
     return fleet, state, releases
+
+
+def choose_versions(fleet: FleetFile, state: RingState) -> FleetFile:
+    """Return the file with its PostgreSQL versions, which the plans of new clients may ask for."""
+    if not (clients := list_new_clients(fleet, state)):
+        return choose_plans(fleet, state)
+    from stead.fleet.packages.prediction import predict_release  # This loads much of the builder.
+
+    asked_versions = {
+        name: read_declared_variant(prediction.settings.defaults).version
+        for name in clients
+        if (prediction := predict_release(fleet.plans[name], fleet.origin)) is not None
+    }
+    return choose_plans(fleet, state, asked_versions)
 
 
 def show_summary(ring: Ring, fleet: FleetFile, changed: Collection[str]) -> None:
@@ -228,7 +255,7 @@ def find_releases(
 ) -> Releases:
     """Find or build the release of each plan, for the architecture of its hosts."""
     declaration = placement.build_declaration(fleet, state, setup)
-    validate(declaration)  # A mistake in the file must not wait for a build.
+    validate(declaration)
     keys = {host.member_id: key for key, host in declaration.hosts.items()}
     systems = {
         name: {
@@ -237,9 +264,12 @@ def find_releases(
         }
         for name, hosts in placement.place_services(declaration, state).items()
     }
-    return ReleaseFinder(
+    finder = ReleaseFinder(
         fleet, ring, state, site, systems, options.builds, is_dry_run=options.dry_run
-    ).run()
+    )
+    if finder.has_new_sources():  # A mistake in the file must not wait for a build.
+        review_file(fleet, state, setup, is_rollback=options.may_undo)
+    return finder.run()
 
 
 def plan_undo(plan: FleetPlan, options: ApplyOptions) -> list[Step]:
@@ -284,7 +314,10 @@ def read_plan(
     # The file as written is first completed with what its packages need, such as database logins.
     written = placement.build_declaration(fleet, state, setup, releases.records)
     needs = fetch_needs(ring, fleet, written, state)
-    fleet, implied_notes = complete_file(fleet, written, state, needs, is_rollback=options.may_undo)
+    completion = complete_file(fleet, written, state, needs, is_rollback=options.may_undo)
+    if completion.failure is not None:
+        refuse_all([*completion.refusals, completion.failure])
+    fleet = completion.fleet
     if setup.stack is not None:  # Only now is it known which packages store data.
         refuse_unprotected_data(fleet, state)
     declaration = placement.build_declaration(fleet, state, setup, releases.records)
@@ -293,8 +326,7 @@ def read_plan(
         ring.send(PublishFleet(declaration=declaration, expected_revision=revision, dry_run=True))
     except InputError as error:
         raise type(error)(fleet.source, str(error), next=error.next) from None
-    notes = [*releases.notes, *implied_notes]
-    drafts = build_drafts(fleet, state, notes)
+    drafts = build_drafts(fleet, state)
     # A *draft* is a group's new spec and configuration, and a *verdict* is a host's check of it.
     verdicts = fetch_verdicts(
         ring,
@@ -303,7 +335,9 @@ def read_plan(
         depot_authority=declaration.depot_authority,
         origin_keys=declaration.origin_keys,
     )
-    require_valid(fleet, drafts, verdicts)
+    own_verdicts = {group: verdicts[group] for group in drafts}
+    mistakes = find_mistakes(fleet, declaration, state, own_verdicts, is_rollback=options.may_undo)
+    refuse_all([*find_invalid_groups(fleet, drafts, verdicts), *mistakes, *completion.refusals])
     secrets = read_inputs(ring, fleet, declaration, state, setup, options.rotated_secrets)
     inputs = PlanInputs(
         fleet=fleet,
@@ -314,10 +348,18 @@ def read_plan(
         secrets=secrets,
         certificates=fetch_certificates(ring, secrets),
         retry=options.retry,
+        risks=completion.risks,
     )
     plan = build_plan(inputs)
-    notes += describe_ignored_values(ring, plan.secrets)
-    return replace(plan, notes=[*notes, *plan.notes], drift=[*plan.drift, *releases.drift])
+    if not options.may_undo and not plan.secrets.obstacles:  # A rollback has no --rotate.
+        refuse_all(find_ignored_values(ring, plan.secrets, is_dry_run=options.dry_run))
+    notes = [*releases.notes, *completion.notes, *describe_unowned_keys(fleet, state)]
+    return replace(
+        plan,
+        notes=[*notes, *plan.notes],
+        drift=[*plan.drift, *releases.drift],
+        unmet=[*plan.unmet, *releases.drift],
+    )
 
 
 def run_plan(
@@ -425,17 +467,30 @@ def show_result(
     return EXIT_DIFFERS if options.dry_run and differs else 0
 
 
-def plan_new_ring(fleet: FleetFile) -> list[Step]:
-    """Validate the file against an empty ring, and return what would be built and started."""
-    state = RingState.build_empty(fleet.name)
-    check_references(fleet, state)
-    declaration = placement.build_declaration(fleet, state, HostSetup())
-    validate(declaration)
+def plan_new_ring(
+    fleet: FleetFile,
+    options: ApplyOptions,
+    hostnames: Mapping[str, str] | None = None,
+    *,
+    may_exist: bool = False,
+) -> list[Step]:
+    """Validate the file against an empty ring, and return what would be built and started.
+
+    `may_exist` says that the ring is only unreachable, so that what it stores is unknown.
+    """
+    state, setup = RingState.build_empty(fleet.name), HostSetup(hostnames=hostnames or {})
     for plan in fleet.plans.values():
         if not plan.directory.is_dir():
             advice = "correct the path in the fleet file"
             raise NotFoundError(f"plan {plan.text}", "is not a directory", next=advice)
+    if may_exist:
+        refuse_all(find_structural_errors(fleet, state, setup))
+    else:
+        review_file(fleet, state, setup, is_rollback=options.may_undo)
+    declaration = placement.build_declaration(fleet, state, setup)
     builds = [Step("build", name, f"plan: {plan.text}") for name, plan in fleet.plans.items()]
+    if (promotion := options.builds.promotion) is not None:
+        builds = [Step("upload", name, f"{promotion.name} has its release") for name in fleet.plans]
     return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state, {}))]
 
 

@@ -13,15 +13,15 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from itertools import combinations
+from typing import NamedTuple
 
 from hart.bundle import find_cycle
 from hart.toml import loads
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import assign_roles, name_hosts, place_services
 from stead.fleet.ring import RingState
-from steadlib.errors import ConfigError, ConflictError, FormatError, LimitError
+from steadlib.errors import ConfigError, ConflictError, FormatError, InputError, LimitError
 from steadlib.limits import SERVICES_MAX
-from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
@@ -30,8 +30,8 @@ from supervisor.model.spec.spec import BindingMode
 from supervisor.model.template_rendering.disclosure import parse_port
 
 
-def check_references(fleet: FleetFile, state: RingState) -> None:
-    """Reject the wrong ring, an empty file, a group that nothing runs, and a cycle of binds."""
+def check_scope(fleet: FleetFile, state: RingState) -> None:
+    """Reject the wrong ring and an empty file, for which no other check makes sense."""
     if fleet.name and fleet.name != state.fleet.ring:
         raise ConflictError(
             f"{fleet.source} [fleet]",
@@ -44,15 +44,24 @@ def check_references(fleet: FleetFile, state: RingState) -> None:
             "has no services, so it may have been truncated",
             next='to stop the last service, keep its table with desired_state = "down"',
         )
-    specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
-    running = {name for name, group in state.facts.groups.items() if group.members}
+
+
+def list_future_groups(fleet: FleetFile, state: RingState) -> set[str]:
+    """Return the groups that have a service once the file is applied."""
     managed = place_services(state.fleet.declaration, state)
     # A group outside the file remains only if it has a member that the fleet does not manage.
-    groups = specs.keys() | {
+    return {str(spec.service_group) for spec in fleet.desired.services.values()} | {
         name
-        for name in running
-        if set(state.get_group(name).members) - managed.get(name.partition(".")[0], set())
+        for name, group in state.facts.groups.items()
+        if set(group.members) - managed.get(name.partition(".")[0], set())
     }
+
+
+def find_reference_errors(fleet: FleetFile, state: RingState) -> Iterator[InputError]:
+    """Yield an error for each group that nothing runs, and for a cycle of binds."""
+    specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
+    running = {name for name, group in state.facts.groups.items() if group.members}
+    groups, cycling = list_future_groups(fleet, state), set[str]()
     # A strict bind delays the first start, unless its group already runs.
     waits = {
         name: [bind.group for bind in spec.binds if bind.group not in running]
@@ -63,22 +72,25 @@ def check_references(fleet: FleetFile, state: RingState) -> None:
         place = f"{fleet.source} [service.{spec.name}]"
         for bind in spec.binds:
             if bind.group not in groups:
-                raise ConfigError(
+                yield ConfigError(
                     place,
                     f"no host would run the group of {bind}{did_you_mean(bind.group, groups)}",
                     next="correct the bind, or add that service to the file",
                 )
-        if cycle := find_cycle(waits, name):
-            raise ConfigError(
+        if name not in cycling and (cycle := find_cycle(waits, name)):
+            cycling.update(cycle)
+            yield ConfigError(
                 place,
                 f"its binds form a cycle, so it would never start: {' → '.join(cycle)}",
                 next='set binding_mode = "relaxed" in one of these services',
             )
-    check_tables(fleet, state, groups)
+    yield from _find_stray_tables(fleet, state, groups)
 
 
-def check_tables(fleet: FleetFile, state: RingState, groups: set[str]) -> None:
-    """Reject a table for an unknown group, or for a group that its service is leaving.
+def _find_stray_tables(
+    fleet: FleetFile, state: RingState, groups: set[str]
+) -> Iterator[InputError]:
+    """Yield an error for each table of an unknown group, or of one that its service is leaving.
 
     `groups` are those that will have members once the file is applied.
     """
@@ -91,7 +103,7 @@ def check_tables(fleet: FleetFile, state: RingState, groups: set[str]) -> None:
         }
     for table, group in tables.items():
         if group not in groups and (group in vacated or group not in state.facts.groups):
-            raise ConfigError(
+            yield ConfigError(
                 f"{fleet.source} [{table}]",
                 f"no service would be in the group {group}{did_you_mean(group, groups)}",
                 next="correct the group, or add its service to the file",
@@ -114,64 +126,38 @@ def list_host_kinds(
         yield host, label, names
 
 
-def check_hosts(
+def find_host_conflicts(
     fleet: FleetFile,
     declaration: Declaration,
     state: RingState,
     verdicts: Mapping[str, GroupVerdict],
-) -> None:
-    """Reject services that cannot run together on one host."""
+) -> Iterator[InputError]:
+    """Yield an error for services that cannot run together on one host."""
     specs = fleet.desired.services
     listeners = {
         name: verdicts[str(spec.service_group)]
         for name, spec in specs.items()
-        if spec.should_run and not spec.is_job
+        if spec.should_run and not spec.is_job and str(spec.service_group) in verdicts
     }
     for host, label, names in list_host_kinds(fleet, declaration, state):
         if len(names) > SERVICES_MAX:
-            raise LimitError(fleet.source, f"puts more than {SERVICES_MAX} services on {label}")
+            yield LimitError(fleet.source, f"puts more than {SERVICES_MAX} services on {label}")
         running = {name for name, group in state.facts.groups.items() if host in group.members}
         present = {*names, *(group.partition(".")[0] for group in running)}
         for name in names:
             for missing in sorted(set(specs[name].requires_ready) - present):
-                raise ConfigError(
+                yield ConfigError(
                     f"{fleet.source} [service.{name}]",
                     f"requires {missing}, which does not run on {label}",
                     next="give both services the same roles, or use a bind",
                 )
         for first, second in combinations(sorted(listeners.keys() & names), 2):
             if shared := find_port_conflicts(listeners[first], listeners[second]):
-                raise ConfigError(
+                yield ConfigError(
                     f"{fleet.source} [service.{second}]",
                     f"would use port {min(shared)} on {label}, as {first} does",
                     next=f'set another port in [config."{specs[second].service_group}"], or '
                     "change the roles",
-                )
-
-
-def warn_about_loopback_binds(
-    fleet: FleetFile,
-    declaration: Declaration,
-    state: RingState,
-    verdicts: Mapping[str, GroupVerdict],
-) -> Iterator[str]:
-    """Yield a warning for each bind to a service that the client's hosts cannot reach."""
-    hosts = place_services(declaration, state)
-    for name, spec in fleet.desired.services.items():
-        for bind in spec.binds:
-            server = bind.group.partition(".")[0]
-            if bind.group not in verdicts or server not in fleet.services:
-                continue
-            address, _ = find_listener(verdicts[bind.group])
-            if (
-                address
-                and ip_address(address).is_loopback
-                and (remote := hosts[name] - hosts[server])
-            ):
-                names = summarize_names(name_hosts(remote, declaration, state))
-                yield (
-                    f"{server} listens on {address}, so {name} on {names} cannot reach it; next: "
-                    f'set its address in [config."{bind.group}"]'
                 )
 
 
@@ -213,20 +199,27 @@ def find_port_conflicts(first: GroupVerdict, second: GroupVerdict) -> set[int]:
     """Return the ports that two services would both use on one host."""
     if set(first.listening_members).intersection(second.listening_members):
         return set()  # They already serve side by side, perhaps with different protocols.
-    (address, ports), (other_address, other_ports) = find_listener(first), find_listener(second)
-    are_apart = address and other_address and address != other_address
-    return set() if are_apart else ports & other_ports
+    one, other = find_listener(first), find_listener(second)
+    are_apart = one.address and other.address and one.address != other.address
+    return set() if are_apart else one.ports & other.ports
 
 
-def find_listener(verdict: GroupVerdict) -> tuple[str, set[int]]:
-    """Return the address on which a service listens ("" if it may be any), and its ports."""
+class Listener(NamedTuple):
+    ports: set[int]
+    address: str = ""  # It is empty if the service may listen on any address.
+    key: str = ""  # The setting that has the address.
+
+
+def find_listener(verdict: GroupVerdict) -> Listener:
     config = verdict.default_addresses | loads(verdict.config, thing="configuration")
     ports = set(verdict.ports)
     # The package could not be read, so the usual key stands in for its exported ports.
     if verdict.unchecked_reason and (port := parse_port(config.get("port"))):
         ports.add(port)
-    for key in ADDRESS_KEYS:
-        with suppress(ValueError):
-            if not (address := ip_address(str(config.get(key)))).is_unspecified:
-                return str(address), ports
-    return "", ports
+    # Only the first key counts, because `host` beside `listen` names another server.
+    key = next((key for key in ADDRESS_KEYS if key in config), "")
+    value = "127.0.0.1" if config.get(key) == "localhost" else str(config.get(key))
+    with suppress(ValueError):
+        if not (address := ip_address(value)).is_unspecified:
+            return Listener(ports, str(address), key)
+    return Listener(ports)

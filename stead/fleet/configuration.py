@@ -13,7 +13,7 @@ keys that an earlier file has set.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from hart.config.layers import dotted, merge
 from hart.config.secret_reference import KEY, RING, SecretReference, references
@@ -69,10 +69,10 @@ def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
     return dict(sorted(scopes.items()))
 
 
-def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[str, GroupDraft]:
-    """Return the draft of each group of the file, and append any warnings to `notes`."""
+def build_drafts(fleet: FleetFile, state: RingState) -> dict[str, GroupDraft]:
+    """Return the draft of each group of the file."""
     specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
-    scopes, tables = build_scopes(fleet, state), _build_tables(fleet, state, notes)
+    scopes, tables = build_scopes(fleet, state), _build_tables(fleet, state)
     drafts = {}
     for name in sorted({*specs, *scopes}):
         facts, scope = state.get_group(name), scopes.get(name, ConfigScope())
@@ -80,7 +80,6 @@ def build_drafts(fleet: FleetFile, state: RingState, notes: list[str]) -> dict[s
             table = tables.get(name, read_config(facts))
         else:
             table = without_keys(read_config(facts), facts.file_keys)
-            notes += _warn_about_unknown_keys(name, state, table)
         keys = list_secret_keys(fleet, name)
         table = merge(table, *(nest_value(key.key, build_reference(key)) for key in keys))
         for path, value in fleet.implied_values.get(name, {}).items():
@@ -100,30 +99,31 @@ def _nest(path: Sequence[str], value: object) -> dict[str, object]:
     return {name: _nest(rest, value) if rest else value}
 
 
-def _build_tables(
-    fleet: FleetFile, state: RingState, notes: list[str]
-) -> dict[str, dict[str, object]]:
+def _build_tables(fleet: FleetFile, state: RingState) -> dict[str, dict[str, object]]:
     """Return the `[config]` tables that differ from the stored ones, with their kept values."""
     stored = {}
     for group in fleet.desired.config:
         facts = state.get_group(group)
         table = None if facts.config is None else read_config(facts)
         stored[group] = AppliedConfig(version=facts.version, table=table)
-    steps = plan_config_steps(fleet.desired, CurrentHost(config=stored), notes)
+    # names.py judges the kept keys that have no value.
+    steps = plan_config_steps(fleet.desired, CurrentHost(config=stored), notes=[])
     return {step.subject: dict(step.config_table or {}) for step in steps}
 
 
-def _warn_about_unknown_keys(name: str, state: RingState, table: dict[str, object]) -> list[str]:
-    """Warn if an older version of Stead may have set the remaining keys from a deleted table."""
-    scope = state.fleet.declaration.config_scopes.get(name)
-    plain_values = without_keys(table, [list(map(str, path)) for path in references(table)])
-    # `has_table` is True or False, or None if an older Stead has applied the last file.
-    is_table_unknown = scope is not None and scope.has_table is None
-    if not is_table_unknown or not plain_values:
-        return []
-    keys = summarize_names([dotted([key]) for key in sorted(plain_values)])
-    warning = (
-        f"{name} keeps {keys}, because an older version of Stead did not record whether the file "
-        f'has set them; next: to remove them, add an empty [config."{name}"] table'
-    )
-    return [warning]
+def describe_unowned_keys(fleet: FleetFile, state: RingState) -> Iterator[str]:
+    """Yield a note if an older Stead may have set a group's keys from a deleted table."""
+    groups = {str(spec.service_group) for spec in fleet.desired.services.values()}
+    groups.update(build_scopes(fleet, state))
+    for name in sorted(groups.difference(map(str, fleet.desired.config))):
+        scope, facts = state.fleet.declaration.config_scopes.get(name), state.get_group(name)
+        # `has_table` is True or False, or None if an older Stead has applied the last file.
+        if scope is None or scope.has_table is not None:
+            continue
+        table = without_keys(read_config(facts), facts.file_keys)
+        if plain := without_keys(table, [list(map(str, path)) for path in references(table)]):
+            keys = summarize_names([dotted([key]) for key in sorted(plain)])
+            yield (
+                f"{name} keeps {keys}, because an older version of Stead did not record whether "
+                f'the file has set them; next: to remove them, add an empty [config."{name}"] table'
+            )

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from hart.ident import ORIGIN, Ident
 from hart.keys.format import PublicSigningKey, parse_key
-from hart.toml import loads
+from hart.toml import dumps, loads
 from stead.environments import PRODUCTION
 from stead.fleet.aws_roles import (
     AWS_KEYS,
@@ -49,6 +49,7 @@ from stead.fleet.environments import select_environment
 from stead.fleet.inherited_addresses import KeyPath, list_inherited_addresses
 from stead.fleet.plan_source import PlanSource, parse_plan
 from stead.fleet.reboot_keys import REBOOT_KEYS, parse_reboots
+from stead.fleet.refusals import refuse_all
 from stead.fleet.sites import (
     SITE_KEYS,
     SiteEntry,
@@ -60,9 +61,16 @@ from stead.fleet.sites import (
 from stead.hosts.login import Login
 from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
 from steadlib.cli.file_arguments import read_argument_text
-from steadlib.errors import FormatError, NotFoundError, SteadError
+from steadlib.errors import FormatError, LimitError, NotFoundError, SteadError
 from steadlib.fields import Fields
-from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX, TOML_MAX
+from steadlib.limits import (
+    GROUP_CONFIG_MAX,
+    HOST_FILE_MAX,
+    KEY_TEXT_MAX,
+    ROLLOUT_ROSTER_MAX,
+    SERVICES_MAX,
+    TOML_MAX,
+)
 from steadlib.messages import from_plain
 from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
@@ -116,6 +124,9 @@ NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
 HOST: Final = re.compile(r"(\w[\w.-]*@)?[\w\[][\w.:\]-]*")
 SECRET_KEY: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 DEPOT_URL: Final = re.compile(r"https?://[^\s@/]+(/\S*)?")
+FILE_BYTES_MAX: Final = SERVICES_MAX * GROUP_CONFIG_MAX  # A host file may be a far larger backup.
+LISTED_HOSTS_MAX: Final = ROLLOUT_ROSTER_MAX  # More do not fit into the declaration.
+FLEET_TABLE: Final = re.compile(rb"(?m)^\[(?:fleet|hosts|role|environments)[.\]]")
 
 
 class ServiceEntry(Struct, frozen=True, kw_only=True):
@@ -126,6 +137,7 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     data: DataEntry = DataEntry()
     states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
     states_jobs: bool = False  # Whether it has `jobs`, instead of the default.
+    states_publish: bool = False  # An empty `publish` says that its ports are meant to be closed.
 
 
 class SecretKey(Struct, frozen=True):
@@ -188,6 +200,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     declared_backups: DeclaredBackups = DeclaredBackups()
     provided_values: dict[str, str] = {}  # The values of the secrets for backups, by name.
     saved: dict[str, NewestBackup] = {}  # By service, if the ring may have lost something of it.
+    unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.
 
     @property
     def directory(self) -> Path:
@@ -308,6 +321,9 @@ def read_document(file: str) -> dict[str, Any]:
             "change to the file's directory; docs/tutorials/fleet.md shows how to write one"
         )
         raise
+    if len(data) > FILE_BYTES_MAX and FLEET_TABLE.search(data):  # Parsing it would take minutes.
+        cause = f"is larger than {FILE_BYTES_MAX} bytes, the limit for a fleet file"
+        raise LimitError(name_source(file), cause, next="move the large values into the packages")
     return loads(data, thing=name_source(file), limit=HOST_FILE_MAX)
 
 
@@ -383,9 +399,8 @@ def parse_fleet_file(
         raise settings.build_type_error("name", "the name of a ring")
     if fleet.builder:
         Login.parse(fleet.builder)
-    check_roles(fleet)
+    refuse_all([*find_large_tables(fleet), *find_role_errors(fleet), *find_key_errors(fleet)])
     check_sites(fleet)
-    check_secret_keys(fleet)
     return fleet
 
 
@@ -451,6 +466,12 @@ def parse_aws_roles(top: Fields, ring: str, aws: AwsSettings | None) -> dict[str
 
 
 def parse_hosts(table: Fields) -> dict[str, tuple[str, ...]]:
+    if len(table.table) > LISTED_HOSTS_MAX:
+        raise LimitError(
+            table.subject,
+            f"has {len(table.table)} hosts, but the limit is {LISTED_HOSTS_MAX}",
+            next="list fewer hosts, and start the others with stead sup run --role ROLE",
+        )
     for host, roles in table.table.items():
         # TOML reads a name with dots as nested tables unless it is quoted.
         if isinstance(roles, Mapping) or not HOST.fullmatch(host):
@@ -525,6 +546,7 @@ def parse_services(
             data=parse_data(table),
             states_isolation="isolate" in table,
             states_jobs="jobs" in table,
+            states_publish="publish" in table,
         )
     return desired, services
 
@@ -600,8 +622,18 @@ def check_sites(fleet: FleetFile) -> None:
         )
 
 
-def check_roles(fleet: FleetFile) -> None:
-    """Reject a role that is only used or only assigned, because it is probably misspelled."""
+def find_large_tables(fleet: FleetFile) -> Iterator[LimitError]:
+    for group, table in fleet.desired.config.items():
+        if (size := len(dumps(table).encode())) > GROUP_CONFIG_MAX:
+            yield LimitError(
+                f'{fleet.source} [config."{group}"]',
+                f"has {size} bytes, but the limit is {GROUP_CONFIG_MAX}",
+                next="move the large values into the package",
+            )
+
+
+def find_role_errors(fleet: FleetFile) -> Iterator[FormatError]:
+    """Yield an error for each role that is only used or only assigned, as after a typo."""
     uses = {
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()
@@ -613,7 +645,7 @@ def check_roles(fleet: FleetFile) -> None:
     assigned = {*fleet.roles}.union(*fleet.hosts.values())
     for place, roles in uses.items():
         for role in sorted(roles - assigned):
-            raise FormatError(
+            yield FormatError(
                 f"{fleet.source} {place}",
                 f"no host has the role {role!r}{did_you_mean(role, assigned)}",
                 next=f"assign it in [hosts], or add [role.{role}] if hosts claim it themselves",
@@ -621,15 +653,15 @@ def check_roles(fleet: FleetFile) -> None:
     used = {DEPOT_ROLE, *fleet.roles}.union(*uses.values())
     for host, held in fleet.hosts.items():
         for role in sorted({*held} - used):
-            raise FormatError(
+            yield FormatError(
                 f"{fleet.source} [hosts] {host}",
                 f"no service has the role {role!r}{did_you_mean(role, used)}",
                 next=f"correct or remove it, or add [role.{role}] to keep it without services",
             )
 
 
-def check_secret_keys(fleet: FleetFile) -> None:
-    """Reject a key with two values, and different readers within one group."""
+def find_key_errors(fleet: FleetFile) -> Iterator[FormatError]:
+    """Yield an error for a key with two values, and for different readers within one group."""
     seen: set[str] = set()
     readers: dict[str, tuple[str, ...]] = {}
     for name, secret in fleet.secrets.items():
@@ -637,12 +669,12 @@ def check_secret_keys(fleet: FleetFile) -> None:
         for key in secret.keys:
             config = fleet.desired.config.get(ServiceGroup.parse(key.group), {})
             if str(key) in seen or get_path(config, key.key.split(".")) is not None:
-                raise FormatError(
+                yield FormatError(
                     place, f"{key} is also set in [config] or [secret]", next="remove one of them"
                 )
             seen.add(str(key))
             if readers.setdefault(key.group, key.roles) != key.roles:
-                raise FormatError(
+                yield FormatError(
                     place,
                     f"another secret of {key.group} has other readers",
                     next="give all secrets of a group the same roles",

@@ -61,6 +61,7 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     """What has been learned about the hosts over SSH."""
 
     member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
+    hostnames: Mapping[str, str] = {}  # Likewise, the names that they have or will have.
     depot_url: str = ""
     depot_authority: str = ""
     depot_host: str = ""  # The host that runs the depot, if the file does not choose one.

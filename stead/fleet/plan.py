@@ -17,16 +17,10 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.backups.plan import (
-    check_renames,
-    plan_data,
-    warn_about_backups_left_behind,
-    warn_about_changed_hosts,
-    warn_about_missing_backups,
-)
+from stead.fleet.backups.plan import check_renames, plan_data, plan_data_risks
 from stead.fleet.backups.restoration import Restoration, plan_restorations
 from stead.fleet.certificates import CertificatePlan, plan_certificates
-from stead.fleet.checks import check_hosts, find_successors, warn_about_loopback_binds
+from stead.fleet.checks import find_successors
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.groups import GroupPlan, plan_groups
@@ -35,8 +29,8 @@ from stead.fleet.postgresql_versions import plan_upgrades
 from stead.fleet.ring import RingState
 from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
-from stead.fleet.secrets.rotation import warn_about_outages
-from stead.fleet.steps import Step
+from stead.fleet.secrets.rotation import plan_outages
+from stead.fleet.steps import RISK_ACTION, Step
 from supervisor.features.certificates.messages import CertificateList
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import describe
@@ -51,6 +45,7 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
         declaration: The file's declaration, with its hosts identified.
         verdicts: What a host of the ring has found out about each group.
         retry: Whether to try the changes again that were rolled back.
+        risks: The steps that accept the consequences of what the file implies.
     """
 
     fleet: FleetFile
@@ -61,6 +56,7 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
     secrets: Inputs
     certificates: CertificateList = field(default_factory=lambda: CertificateList(rows=[]))
     retry: bool = False
+    risks: tuple[Step, ...] = ()
 
 
 class FleetPlan(Struct, frozen=True, kw_only=True):
@@ -70,6 +66,7 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
         successors: For each service that hosts lose, those that need its ports or its data.
         has_unchecked_groups: Whether the package of a group could not be read.
         drift: The differences that no step resolves.
+        unmet: Those of them that the hosts do not report, so that the command must fail for them.
     """
 
     state: RingState
@@ -82,12 +79,14 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     has_unchecked_groups: bool
     steps: list[Step]
     drift: list[str]
+    unmet: list[str]
     notes: list[str]
 
     @property
     def needs_revision(self) -> bool:
         """Whether the file must be published, which a rotation alone does not require."""
-        return len(self.steps) > len(self.secrets.rotations)
+        changes = [step for step in self.steps if step.action != RISK_ACTION]
+        return len(changes) > len(self.secrets.rotations)
 
 
 def build_plan(inputs: PlanInputs) -> FleetPlan:
@@ -102,7 +101,6 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         certificates = plan_certificates(inputs.secrets, inputs.certificates)
     groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
     electors = plan_electors(fleet, new, state)
-    check_hosts(fleet, new, state, verdicts)
     successors = find_successors(new, state, verdicts)
     steps = [
         *placement.plan_settings(old, new),
@@ -119,6 +117,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *secrets.last_steps,
     ]
     if steps:
+        steps += [*inputs.risks, *secrets.risks, *plan_outages(secrets.inputs, verdicts)]
+        steps += plan_data_risks(fleet, new, state)
         new = replace(new, electors=electors.electors)
     else:
         # Version 0.4.0 declared no electors, readers or needs. That is no reason for a revision.
@@ -143,18 +143,13 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         has_unchecked_groups=bool(unchecked),
         steps=list(map(hide_placeholders, steps)),
         drift=[*describe(findings), *secrets.drift],
+        unmet=list(secrets.drift),
         notes=[
             *placement.suggest_members(new, state),
-            *(warning for verdict in verdicts.values() for warning in verdict.warnings),
             *secrets.notes,
             *electors.notes,
             *unchecked,
             *groups.notes,
-            *warn_about_loopback_binds(fleet, new, state, verdicts),
-            *warn_about_outages(secrets.inputs, verdicts),
-            *warn_about_missing_backups(fleet, state),
-            *warn_about_changed_hosts(fleet, new, state),
-            *warn_about_backups_left_behind(new, state),
         ],
     )
 

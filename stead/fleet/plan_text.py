@@ -17,7 +17,7 @@ from typing import Final
 
 from hart.config.secret_reference import KEY, RING
 from hart.runtime.resource_limits import LIMITS, format_exact_amount
-from stead.fleet.steps import Step
+from stead.fleet.steps import RISK_ACTION, Step
 from steadlib.cli.console import format_value, get_output_width, show_lines
 from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
@@ -36,6 +36,8 @@ def show_steps(steps: Sequence[Step]) -> None:
     for step in steps:
         headline = format_value(describe_step(step))
         changes = list(map(format_value, describe_changes(step)))
+        if step.action == RISK_ACTION and step.advice:
+            changes.append(format_value(f"instead, {step.advice}"))
         one_line = f"{headline}: {', '.join(changes)}"
         has_only_values = step.is_new and changes and not step.shown_reason
         if has_only_values and display_width(one_line) <= (width or PIPED_WIDTH):
@@ -48,7 +50,7 @@ def show_steps(steps: Sequence[Step]) -> None:
 def describe_step(step: Step) -> str:
     symbol = "+" if step.action in ADDING_ACTIONS or step.is_new else "~"
     if step.is_removal:
-        symbol = "-"
+        symbol = "!" if step.action == RISK_ACTION else "-"
     place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
     details = [step.reason if step.shown_reason is None else step.shown_reason]
     if step.is_new and step.changes and all(map(is_reference, step.changes)):

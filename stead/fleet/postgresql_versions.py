@@ -1,6 +1,7 @@
 """Choose the major version of a fleet's PostgreSQL servers, and plan an upgrade. This is pure.
 
-- A plan that names no version keeps the one that its server has. A new server gets the default.
+- A plan that names no version keeps the one that its server has. A new server gets the latest
+  version that its clients ask for, or else the default.
 - Only a later version in the plan's name upgrades a server. Its hosts then convert the data, by the
   rules in supervisor/features/fleet/core/data_states.py.
 - The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
@@ -9,14 +10,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
-from hart.runtime.postgresql_variant import DEFAULT_VERSION, POSTGRESQL, Variant, parse_plan_name
+from hart.runtime.postgresql_variant import (
+    DEFAULT_VERSION,
+    OLDEST_VERSION,
+    POSTGRESQL,
+    Variant,
+    parse_plan_name,
+)
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
@@ -46,7 +53,7 @@ def find_running_version(fleet: FleetFile, state: RingState, name: str) -> int:
     return _read_version(state.get_group(group).release) or _read_version(declared_ident)
 
 
-def _choose_version(fleet: FleetFile, state: RingState, name: str) -> int:
+def _choose_version(fleet: FleetFile, state: RingState, name: str, asked: int) -> int:
     service = fleet.services[name]
     config = fleet.desired.config.get(service.spec.service_group, {})
     if running := find_running_version(fleet, state, name):
@@ -57,16 +64,43 @@ def _choose_version(fleet: FleetFile, state: RingState, name: str) -> int:
         return CLASSIC_VERSION
     # The data of a renamed or removed server may still be there.
     built = (_read_version(build.release) for build in state.fleet.declaration.builds)
-    return next(filter(None, built), DEFAULT_VERSION)
+    default = asked if OLDEST_VERSION <= asked <= DEFAULT_VERSION else DEFAULT_VERSION
+    return next(filter(None, built), default)
 
 
-def choose_plans(fleet: FleetFile, state: RingState) -> FleetFile:
-    """Return the file with a version in the name of each PostgreSQL plan but the classic one."""
+def list_new_clients(fleet: FleetFile, state: RingState) -> list[str]:
+    """Return the services with a plan that bind a PostgreSQL whose version is yet to be chosen."""
+    groups = {
+        str(service.spec.service_group)
+        for name, service in fleet.services.items()
+        if _read_variant(fleet, name) is not None and not find_running_version(fleet, state, name)
+    }
+    return [
+        name
+        for name in fleet.plans
+        if any(bind.group in groups for bind in fleet.services[name].spec.binds)
+    ]
+
+
+def choose_plans(
+    fleet: FleetFile, state: RingState, asked_versions: Mapping[str, int] | None = None
+) -> FleetFile:
+    """Return the file with a version in the name of each PostgreSQL plan but the classic one.
+
+    `asked_versions` has the version that each client declares.
+    """
     plans = dict(fleet.plans)
     for name, plan in fleet.plans.items():
         variant = _read_variant(fleet, name)
         if variant is not None and not variant.version:
-            variant = replace(variant, version=_choose_version(fleet, state, name))
+            group = str(fleet.services[name].spec.service_group)
+            asked = (
+                version
+                for client, version in (asked_versions or {}).items()
+                if any(bind.group == group for bind in fleet.services[client].spec.binds)
+            )
+            version = _choose_version(fleet, state, name, max(asked, default=0))
+            variant = replace(variant, version=version)
             if variant != Variant(CLASSIC_VERSION):
                 plans[name] = replace(plan, text=variant.plan_name)
     return replace(fleet, plans=plans)

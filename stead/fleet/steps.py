@@ -1,7 +1,7 @@
 """The steps of a fleet's plan, and how they are confirmed. plan_text.py shows them.
 
 A *step* here is one line of what `stead apply` is about to do. Without a terminal, a step that
-removes something or grants access needs `--yes`.
+removes something, grants access or accepts a risk needs `--yes`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from supervisor.model.messages.config_view import KeyChange
 
 FLEET_WAIT_S: Final = 600.0  # Hosts download packages, and then restart in turns.
 SLOW_STEP_S: Final = 2.0  # The end of a step that takes this long is worth a line.
+RISK_ACTION: Final = "accept"
 
 
 class Step(Struct, frozen=True):
@@ -67,6 +68,14 @@ class Step(Struct, frozen=True):
             "undoes": self.undoes or None,
             "removal": self.is_removal,
         }
+
+
+def plan_risk(subject: str, reason: str, advice: str = "") -> Step:
+    """Return a step that changes nothing, but has the user accept what the other steps risk."""
+    full_reason = f"{reason}; to avoid that, {advice}" if advice else reason
+    return Step(
+        RISK_ACTION, subject, full_reason, is_removal=True, advice=advice, shown_reason=reason
+    )
 
 
 class StepLog:

@@ -65,14 +65,14 @@ def stage_configs(ring: Ring, configs: Mapping[str, str]) -> None:
         ring.send(StageConfigs(texts=[configs[name] for name in names]))
 
 
-def require_valid(
+def find_invalid_groups(
     fleet: FleetFile, drafts: Mapping[str, GroupDraft], verdicts: Mapping[str, GroupVerdict]
-) -> None:
-    """Raise ConfigError for the first invalid group, and name its tables."""
+) -> Iterator[ConfigError]:
+    """Yield an error for each invalid group, which names its tables."""
     for group, draft in drafts.items():
-        if error := verdicts[group].error:
+        if group in verdicts and (error := verdicts[group].error):
             tables = [f"[service.{group.partition('.')[0]}]"] if draft.spec else []
             if draft.config or not draft.spec:
                 tables.append(f'[config."{group}"]')
             place = f"{fleet.source} {' with '.join(tables)}"
-            raise ConfigError(place, error, next="correct the file and apply it again")
+            yield ConfigError(place, error, next="correct the file and apply it again")

@@ -177,6 +177,7 @@ class Builder:
             names = select_plan_files(directory, names)
         else:
             names += list_image_files(directory, self._choice.image)
+            names += self._source.ignored_sources
         # A generated plan is needed even if Git ignores it.
         names += [name for name in original_files if name in self._generated_files]
         names = omit_build_secrets(directory, names)
@@ -230,6 +231,8 @@ class Builder:
             received_image=received_image,
             sandbox=self._needs_sandbox,
             is_brief=self._source.is_brief,
+            refused_faults=self._source.refused_faults,
+            provided_keys=self._source.provided_keys,
         )
         return self._call_build(request)
 

@@ -21,6 +21,9 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         check_plan: Raises an error if the plan, once it exists, must not be built.
         sandbox: Whether the steps must run in a sandbox. STEAD_NO_SANDBOX also turns it off.
         is_brief: Whether to omit the progress of a build that goes well.
+        refused_faults: The findings that fail the build. See builder/execution/faults.py.
+        provided_keys: The configuration keys that the deployment sets.
+        ignored_sources: The files that the steps can package although Git ignores them.
     """
 
     origin: str
@@ -34,3 +37,6 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     check_plan: Callable[[], None] = lambda: None
     sandbox: bool = True
     is_brief: bool = False
+    refused_faults: tuple[str, ...] = ()
+    provided_keys: tuple[str, ...] = ()
+    ignored_sources: tuple[str, ...] = ()

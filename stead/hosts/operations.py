@@ -146,6 +146,8 @@ class BuildPackage(Operation[str], tag="build_package"):
     received_image: tuple[str, str] | None = None  # The `cache` and `inputs` of HasImage.
     sandbox: bool = True
     is_brief: bool = False
+    refused_faults: tuple[str, ...] = ()
+    provided_keys: tuple[str, ...] = ()
 
 
 class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):

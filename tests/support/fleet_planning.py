@@ -1,6 +1,8 @@
 """Build the inputs of the planner of `stead apply`: a file, and a ring with one host."""
 
 from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.implied.complete import complete_file
+from stead.fleet.refusals import refuse_all
 from stead.fleet.ring import RingState
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import RingFacts
@@ -21,3 +23,9 @@ def build_ring_state(declaration, groups, **fields):
     )
     facts = RingFacts(member_id="h1", now=0, is_locked=False, groups=groups)
     return RingState(fleet, facts, {"h1": host})
+
+
+def complete_or_refuse(file, declaration, state, needs, **options):
+    completion = complete_file(file, declaration, state, needs, **options)
+    refuse_all(filter(None, [*completion.refusals, completion.failure]))
+    return completion.fleet

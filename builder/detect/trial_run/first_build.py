@@ -51,6 +51,7 @@ from builder.detect.trial_run.core.conclusions import (
 )
 from builder.detect.trial_run.core.port_trials import SECOND_INSTANCE_PORT, TRIAL_PORT
 from builder.detect.trial_run.start import SecondInstanceSettings, run_trial
+from builder.execution.faults import Fault
 from builder.execution.reporter import Tee
 from builder.plan.data_links import link_data
 from builder.plan.folder import read_folder, read_text
@@ -156,7 +157,7 @@ def check_data_is_kept(session: Session, result: TrialResult, *, is_edited: bool
     )
     if not is_edited and not result.problem:
         raise error
-    session.reporter.warning(with_next(error))
+    session.reporter.fault(Fault.TEMPORARY_DATA, with_next(error))
 
 
 def get_trial_result(
@@ -254,12 +255,13 @@ def warn_about_failure(session: Session, result: TrialResult) -> None:
             f"only the base system, it {result.base_problem}; next: {advise_plan_init(session)}"
             "add the missing software to deps, or install it on every host"
         )
-    if missing_variables := result.needs:
+    provided = {key.removeprefix("env.").upper() for key in session.options.provided_keys}
+    if missing_variables := [name for name in result.needs if name.upper() not in provided]:
         session.reporter.warning(
             f"{session.plan.name} exits without {', '.join(missing_variables)}; next: "
             f"set the values {describe_where_to_set(session)}"
         )
-    elif result.problem:
+    elif result.problem and not result.needs:
         session.reporter.warning(
             f"in a trial run, {session.plan.name} {result.problem}; next: "
             f"{advise_plan_init(session)}{result.advice}"

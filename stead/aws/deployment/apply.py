@@ -29,18 +29,17 @@ from stead.aws.deployment.settings import (
 from stead.aws.deployment.zones import find_domains
 from stead.aws.template.roles import BACKUP_PREFIX
 from stead.aws.template.settings import StackSettings
-from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
 from stead.fleet.backups.plan import (
     list_departing_data,
     list_single_copies,
     refuse_unprotected_data,
 )
-from stead.fleet.checks import check_references
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup, OwnStack
 from stead.fleet.plan_text import show_steps
+from stead.fleet.review import review_file
 from stead.fleet.ring import RingState
 from stead.fleet.ssh.apply import SshRing
 from stead.fleet.ssh.connections import Connections
@@ -52,7 +51,6 @@ from steadlib.cli.invocation import use_relay
 from steadlib.clouds.aws.errors import is_denied_by_aws
 from steadlib.errors import ConflictError, SteadError, UsageError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.validation import validate
 
 
 def apply_on_aws(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -160,10 +158,10 @@ class StackApply:
         fleet = imply_from_stack(self._fleet, self._settings, "s3://bucket")
         refuse_unprotected_data(fleet, state)
         if state is None:
-            steps_of_new_ring = plan_new_ring(fleet)
-            return steps_of_new_ring if self._stacks.hosts is None else []
-        check_references(fleet, state)
-        validate(placement.build_declaration(fleet, state, HostSetup()))
+            may_exist = self._stacks.hosts is not None
+            steps_of_new_ring = plan_new_ring(fleet, self._options, may_exist=may_exist)
+            return [] if may_exist else steps_of_new_ring
+        review_file(fleet, state, HostSetup(), is_rollback=self._options.may_undo)
         return []
 
     def _find_outdated(self, state: RingState | None) -> dict[str, list[str]]:

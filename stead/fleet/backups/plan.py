@@ -14,7 +14,7 @@ from stead.fleet.data_keys import format_location, format_schedule
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.placement import find_successor, name_hosts, place_services
 from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.steps import Step, plan_risk
 from stead.hosts.backups.backup_location import BackupPlace
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
@@ -152,8 +152,31 @@ def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[
     return reason if has_leader else f"{reason}; the service and its clients pause briefly"
 
 
-def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[str]:
-    """Warn if hosts that have their own data leave a service."""
+def plan_data_risks(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+    yield from _plan_missing_backups(fleet, state)
+    yield from _plan_unread_backups(fleet)
+    yield from _plan_data_left_behind(fleet, new, state)
+    yield from _plan_backups_left_behind(new, state)
+
+
+def _plan_unread_backups(fleet: FleetFile) -> Iterator[Step]:
+    for name in fleet.unread_backups:
+        yield plan_risk(
+            f"unread backups of {name}",
+            "secrets that the ring has lost are not restored",
+            "apply the file over SSH, or on a host of the ring",
+        )
+    for name, backup in sorted(fleet.saved.items()):
+        if backup.problem:
+            yield plan_risk(
+                f"an older backup of {name}",
+                f"the newest one cannot be read ({backup.problem}), so any lost secrets come from "
+                f"that of {clock.format_timestamp(backup.at)}",
+            )
+
+
+def _plan_data_left_behind(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+    """Yield a risk if hosts that have their own data leave a service."""
     old_hosts, new_hosts = (
         place_services(state.fleet.declaration, state),
         place_services(new, state),
@@ -167,11 +190,13 @@ def warn_about_changed_hosts(fleet: FleetFile, new: Declaration, state: RingStat
         if is_replicated or service.data.is_disposable or hosts.isdisjoint(status.holders):
             continue
         if removed := state.name_members(set(status.holders) - hosts):
-            yield f"the data of {name} on {summarize_names(removed)} stays behind"
+            yield plan_risk(
+                f"unused data of {name}", f"its data on {summarize_names(removed)} stays behind"
+            )
 
 
-def warn_about_backups_left_behind(new: Declaration, state: RingState) -> Iterator[str]:
-    """Warn if other hosts may take over the backups, and the location is a directory."""
+def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[Step]:
+    """Yield a risk if other hosts may take over the backups, and the location is a directory."""
     old, place = state.fleet.declaration, new.backups.place
     if not place or place != old.backups.place or BackupPlace.parse(place).kind != "folder":
         return
@@ -184,11 +209,12 @@ def warn_about_backups_left_behind(new: Declaration, state: RingState) -> Iterat
         # No host is responsible for the backups if that host is lost, or the service is stopped.
         writers = {status.backup_host} if status.backup_host else (before - after or before)
         if writers and (writers - after or after - before):
-            yield (
-                f"the earlier backups of {name} stay on "
+            yield plan_risk(
+                f"new backups of {name}",
+                "the earlier backups stay on "
                 f"{summarize_names(name_hosts(writers, old, state))}, and another host can neither "
                 f"restore nor continue them, unless {format_location(place)} is a network file "
-                "system; a host that takes over starts new backups"
+                "system; a host that takes over starts new backups",
             )
 
 
@@ -255,29 +281,24 @@ def refuse_unprotected_data(fleet: FleetFile, state: RingState | None) -> None:
             )
 
 
-def warn_about_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[str]:
-    """Warn about new services with data, unless a location outside their hosts gets it."""
+def _plan_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[Step]:
+    """Yield a risk for new services with data, unless a location outside their hosts gets it."""
     if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
         return
     old, place = state.fleet.declaration, fleet.backups.place
     names = list_services_with_data(fleet, state, includes_likely=True)
     if old.backups.place == place:
         names = [name for name in names if name not in old.services]
-    if not names:
-        return
     advice = 'set backup-to in [fleet], such as "s3://BUCKET/PREFIX" or "USER@HOST:/DIRECTORY"'
-    if not place:
-        yield f"the backups of {summarize_names(names)} are lost with their hosts; next: {advice}"
-    elif BackupPlace.parse(place).kind == "folder":
-        yield (
-            f"the backups of {summarize_names(names)} are lost with their hosts, unless "
-            f"{format_location(place)} is a network file system; next: {advice}"
-        )
-    elif omitted := [name for name in names if name not in fleet.declared_backups.services]:
-        yield (
-            f"the backups of {summarize_names(omitted)} stay on their hosts, because only listed "
-            "hosts and AWS roles get the key for backup-to; next: list those hosts"
-        )
+    reason = "they are lost with their hosts"
+    if place and BackupPlace.parse(place).kind == "folder":
+        reason += f", unless {format_location(place)} is a network file system"
+    elif place:
+        names = [name for name in names if name not in fleet.declared_backups.services]
+        reason += ", because only listed hosts and AWS roles get the key for backup-to"
+        advice = "list those hosts"
+    if names:
+        yield plan_risk(f"local backups of {summarize_names(names)}", reason, advice)
 
 
 def describe_transfers(before: RingState, after: list[DataStatus]) -> list[str]:

@@ -28,7 +28,6 @@ from stead.hosts.backups.location_access import BUCKET_ADVICE
 from steadlib.cli.console import warn
 from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
-from supervisor.base import clock
 from supervisor.features.fleet.core.backup_rules import get_key_group
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.data.messages import InspectBackups
@@ -184,21 +183,18 @@ class BackupPreparation:
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
             has_access = self._stack is not None and self._stack.uses_instance_roles
             values[ACCESS_SECRET] = "{}" if has_access else obtain_access(self._place, fleet.name)
-        saved = {}
+        saved, unread = {}, []
         for name in services:
             location = Location(
                 place=fleet.backups.place,
                 key=values[name_key_secret(name)],
                 access=values.get(ACCESS_SECRET, ""),
             )
-            if backup := self._inspect(name, location, reader or self._choose_host(name)):
+            if not (host := reader or self._choose_host(name)):
+                unread.append(name)  # Reading them needs a host's control socket.
+            elif backup := self._inspect(name, location, host):
                 saved[name] = backup
-                if backup.problem:
-                    warn(
-                        f"the newest backup of {name} cannot be read ({backup.problem}), so any "
-                        f"lost secrets come from that of {clock.format_timestamp(backup.at)}"
-                    )
-        return replace(fleet, provided_values=values, saved=saved)
+        return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
 
     def _find_reader(self) -> str:
         """Return a host that has the access and whose control socket is at hand, or ""."""
@@ -216,12 +212,6 @@ class BackupPreparation:
         return inputs.choose_contact(hosts & inputs.sockets or inputs.sockets) or ""
 
     def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
-        if not host:
-            warn(
-                f"the backups of {service} are not read, because that needs a host's control "
-                "socket; secrets that the ring has lost are therefore not restored"
-            )
-            return None
         request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
         try:
             return self._ring.send_to(host, request)

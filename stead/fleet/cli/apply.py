@@ -79,7 +79,7 @@ from supervisor.cli.options import seconds_option
 @click.option(
     "--accept",
     metavar="ID,...",
-    help="Build a generated plan although it omits these parts of the application, or `all`.",
+    help="Build despite these omissions of a generated plan or faults of a build, or `all`.",
 )
 @click.option(
     "--no-sandbox",

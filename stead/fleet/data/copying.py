@@ -34,12 +34,18 @@ from supervisor.model.backups.tasks import FetchCopy, ServeCopies, TakeCopy, Tak
 from supervisor.model.settings import format_listen_address
 
 MOVE_DIR: Final = "move"
+OLDEST_RESTIC: Final = (0, 17)  # It has introduced `restore --overwrite`.
 
 
 def _open_own_repository(data: DataSet, key: str) -> Repository:
     directory = data.directory / MOVE_DIR
     address = str(directory / "repository")
-    return Repository(program=find_restic(), address=address, password=key, project_dir=directory)
+    return Repository(
+        program=find_restic(oldest=OLDEST_RESTIC),
+        address=address,
+        password=key,
+        project_dir=directory,
+    )
 
 
 def take_copy(task: TakeCopy) -> TakenCopy:
@@ -92,7 +98,7 @@ def fetch_copy(task: FetchCopy) -> None:
     directory = data.locate(task.service)
     directory.check_replaceable()
     source = Repository(
-        program=find_restic(),
+        program=find_restic(oldest=OLDEST_RESTIC),
         address=f"rest:http://{format_listen_address((task.ip, task.port))}/",
         password=task.key,
         project_dir=data.directory,

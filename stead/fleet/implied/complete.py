@@ -17,12 +17,13 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet import placement
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.implied.closed_ports import find_publish_lines
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
 from stead.fleet.implied.deleted_accounts import refuse_lasting_logins
@@ -32,13 +33,14 @@ from stead.fleet.implied.jobs import find_job_lines, keep_repeated_jobs
 from stead.fleet.implied.logins import (
     Client,
     list_clients,
-    warn_about_missing_binds,
-    warn_about_variants,
+    plan_missing_binds,
+    plan_other_variants,
 )
 from stead.fleet.implied.own_secrets import choose_secret_names, imply_own_secrets
 from stead.fleet.implied.ports import PORT, choose_ports
+from stead.fleet.implied.process_hosts import ProcessHosts
 from stead.fleet.implied.routes import imply_routes, split_proxy_settings
-from stead.fleet.implied.settings import Inputs, combine
+from stead.fleet.implied.settings import Implied, Inputs, combine
 from stead.fleet.implied.standbys import (
     imply_synchronous_commits,
     refuse_early_standbys,
@@ -47,15 +49,21 @@ from stead.fleet.implied.standbys import (
 from stead.fleet.inherited_addresses import describe_address
 from stead.fleet.protection import find_isolation_lines
 from stead.fleet.ring import RingState
-from stead.missing_lines import MissingLine, refuse_missing_lines
+from stead.fleet.steps import Step
+from stead.missing_lines import MissingLine, build_lines_error
+from steadlib.errors import ConflictError, InputError, SteadError
 from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.model.reverse_proxy import WEB_SERVER
 
 
-class Completion(NamedTuple):
+class Completion(Struct, frozen=True, kw_only=True):
+    """A file with what it implies. It can be applied only without `refusals` and `failure`."""
+
     fleet: FleetFile
-    notes: tuple[str, ...]
+    refusals: tuple[SteadError, ...] = ()  # These hold whatever an unknown package needs.
+    failure: SteadError | None = None  # Why the settings cannot be implied. `fleet` lacks them.
+    risks: tuple[Step, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 def complete_file(
@@ -65,10 +73,12 @@ def complete_file(
     needs: Mapping[str, PackageNeeds],
     *,
     is_rollback: bool = False,
+    hostnames: Mapping[str, str] | None = None,
 ) -> Completion:
     """Return the complete file. `declaration` is that of the file as it is written.
 
     The file of a rollback comes from Git and cannot be edited, so it keeps the present choices.
+    `hostnames` has the names of the hosts that are yet to be set up, by their keys.
     """
     # A service without its own `isolate` gets that of the fleet.
     fleet = fleet.with_specs(
@@ -79,11 +89,24 @@ def complete_file(
         }
     )
     fleet = keep_repeated_jobs(fleet, state)
+    process_hosts = ProcessHosts(declaration, state, hostnames or {})
+    refusals: list[SteadError] = [] if is_rollback else list(process_hosts.find_unknown(fleet))
+    fleet = process_hosts.resolve(fleet, is_rollback=is_rollback)
     fleet, proxy_settings = split_proxy_settings(fleet)
     hosts = placement.place_services(declaration, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     choices = () if is_rollback else _find_open_choices(inputs)
-    refuse_missing_lines(fleet.source, [*find_data_lines(inputs), *choices])
+    if lines := [*find_data_lines(inputs), *choices]:
+        refusals.append(build_lines_error(fleet.source, lines))
+    try:
+        completion = _imply_settings(inputs, proxy_settings, is_rollback=is_rollback)
+    except (ConflictError, InputError) as error:
+        completion = Completion(fleet=fleet, failure=error)
+    return replace(completion, refusals=tuple(refusals))
+
+
+def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: bool) -> Completion:
+    fleet = inputs.fleet
     refuse_early_standbys(inputs)
     refuse_missing_standbys(inputs)
     clients = list(list_clients(inputs))
@@ -106,18 +129,13 @@ def complete_file(
         implied_values=implied.values,
         secrets=fleet.secrets | implied.secrets,
         implied_secrets=(*fleet.implied_secrets, *implied.secrets),
-        needs=dict(needs),
+        needs=dict(inputs.needs),
         choices=_record_choices(inputs, clients, secret_names, ports),
     )
     if not is_rollback:
         refuse_lasting_logins(inputs, completed)
-    notes = (
-        *implied.notes,
-        *warn_about_missing_binds(inputs),
-        *warn_about_variants(inputs, clients),
-        *_warn_about_closed_ports(inputs),
-    )
-    return Completion(completed, notes)
+    risks = (*implied.risks, *plan_missing_binds(inputs), *plan_other_variants(inputs, clients))
+    return Completion(fleet=completed, risks=risks, notes=implied.notes)
 
 
 def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
@@ -126,6 +144,7 @@ def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
     yield from find_job_lines(fleet, inputs.state)
     yield from find_durability_lines(inputs)
     yield from find_etcd_lines(inputs)
+    yield from find_publish_lines(inputs)
     # An environment need not run every service. Hosts on AWS may have yet to be launched.
     idle_groups = {
         inputs.get_group(name)
@@ -159,21 +178,3 @@ def _record_choices(
             port=ports.get(name, earlier.port),
         )
     return {name: choices for name, choices in recorded.items() if choices != ServiceChoices()}
-
-
-def _warn_about_closed_ports(inputs: Inputs) -> Iterator[str]:
-    """Yield a warning for each service whose ports are about to be closed to every client."""
-    fleet, declared = inputs.fleet, inputs.state.fleet.declaration.services
-    bound = {bind.group for service in fleet.services.values() for bind in service.spec.binds}
-    for name, service in fleet.services.items():
-        spec, needs = service.spec, inputs.needs.get(name)
-        was_isolated = name in declared and declared[name].parse().isolate
-        if was_isolated or not spec.isolate or needs is None or not needs.has_exports:
-            continue
-        has_routes = service.site.domains or inputs.read_chosen(name, ("web", "domains"))
-        has_clients = has_routes or spec.publish or inputs.get_group(name) in bound
-        if not has_clients and name != WEB_SERVER:
-            yield (
-                f"nothing can connect to {name}, because its ports are closed; next: if it has "
-                'clients, give it domains, bind them to it, or add publish = ["any"]'
-            )

@@ -30,6 +30,7 @@ from hart.runtime.database_data import get_major_version
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_password_error
 from stead.fleet.implied.settings import Inputs
+from stead.fleet.steps import Step, plan_risk
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.features.fleet.core.needs import NeededLogin
 
@@ -67,20 +68,21 @@ def list_clients(inputs: Inputs) -> Iterator[Client]:
                 yield _build_client(inputs, name, bind.name, server)
 
 
-def warn_about_missing_binds(inputs: Inputs) -> Iterator[str]:
-    """Yield a warning for each new service that declares a server, but does not bind one."""
+def plan_missing_binds(inputs: Inputs) -> Iterator[Step]:
+    """Yield a risk for each new service that declares a server, but does not bind one."""
     for name, service in inputs.fleet.services.items():
         if name not in inputs.needs or inputs.is_running(name):
             continue
         for kind in sorted(inputs.needs[name].logins.keys() - {b.name for b in service.spec.binds}):
-            yield (
-                f"{name} declares {BACKING_SERVICES[kind].title}, but binds no server; next: add a "
-                f'service with plan = "{kind}", and "{kind}:SERVICE.default" to the binds of {name}'
+            yield plan_risk(
+                f"{name} without {BACKING_SERVICES[kind].title}",
+                "it declares that server, but binds none",
+                f'add a service with plan = "{kind}", and "{kind}:SERVICE.default" to its binds',
             )
 
 
-def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[str]:
-    """Yield a warning for each new client whose PostgreSQL is older, or may lack an extension."""
+def plan_other_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Step]:
+    """Yield a risk for each new client whose PostgreSQL is older, or may lack an extension."""
     for client in clients:
         plan_name, server = inputs.needs[client.service].postgresql, client.server
         if client.kind != POSTGRESQL or not plan_name or inputs.is_serving(client.service):
@@ -92,10 +94,11 @@ def warn_about_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[s
         version = get_major_version(Ident.parse(inputs.needs[server].release))
         is_older = version.isdecimal() and int(version) < int(name.partition("@")[2] or 0)
         if is_older or not set(extensions).issubset(offered.split("+")):
-            yield (
-                f"{client.service} asks for {plan_name}, but {server} is {offered or POSTGRESQL} "
-                f"in version {version}; next: if it needs that, bind a server with "
-                f'plan = "{plan_name}"'
+            yield plan_risk(
+                f"another PostgreSQL for {client.service}",
+                f"it asks for {plan_name}, but {server} is {offered or POSTGRESQL} in version "
+                f"{version}",
+                f'bind a server with plan = "{plan_name}"',
             )
 
 

@@ -51,6 +51,7 @@ def _may_imply_settings(fleet: FleetFile, declaration: Declaration) -> bool:
     binds = {bind.name for service in services for bind in service.spec.binds}
     return (
         declaration.protection.isolate
+        or any(service.spec.isolate for service in services)
         or fleet.trusted_proxies is not None
         or any(service.site.domains for service in services)
         or any(service.spec.ident.name == REDIS for service in services)

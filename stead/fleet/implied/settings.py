@@ -24,6 +24,7 @@ from msgspec import Struct
 from stead.fleet.configuration import read_config
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.ring import RingState
+from stead.fleet.steps import Step
 from steadlib.errors import ConfigError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.core.declaration import ServiceChoices
@@ -34,24 +35,27 @@ KeyPath = tuple[str, ...]
 
 
 class Implied(Struct, frozen=True, kw_only=True):
-    """Implied values by group and key path, implied secrets by name, and warnings."""
+    """Implied values by group and key path, implied secrets by name, and their consequences."""
 
     values: dict[str, dict[KeyPath, object]] = {}
     secrets: dict[str, SecretEntry] = {}
+    risks: tuple[Step, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def combine(parts: Iterable[Implied]) -> Implied:
     values: dict[str, dict[KeyPath, object]] = {}
     secrets: dict[str, SecretEntry] = {}
+    risks: list[Step] = []
     notes: list[str] = []
     for part in parts:
         for group, entries in part.values.items():
             if entries:
                 values.setdefault(group, {}).update(entries)
         secrets |= part.secrets
+        risks += part.risks
         notes += part.notes
-    return Implied(values=values, secrets=secrets, notes=tuple(notes))
+    return Implied(values=values, secrets=secrets, risks=tuple(risks), notes=tuple(notes))
 
 
 class Inputs(Struct, frozen=True, kw_only=True):

@@ -15,6 +15,7 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.fleet.implied.logins import is_server
 from stead.fleet.implied.settings import Implied, Inputs
 from stead.fleet.placement import place_services
+from stead.fleet.steps import plan_risk
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
@@ -41,11 +42,13 @@ def imply_synchronous_commits(inputs: Inputs) -> Iterator[Implied]:
         if is_due and inputs.get_choices(name).is_provided:
             yield inputs.offer(name, {SYNCHRONOUS_KEY: ONE_STANDBY})
         elif _count_earlier_hosts(inputs, name) < SYNCHRONOUS_HOSTS_MIN:
-            note = (
-                f"a failover of {name} can lose its last commits; next: once its standbys are "
-                f'healthy, set {SETTING} = "{ONE_STANDBY}" in [config."{inputs.get_group(name)}"]'
+            risk = plan_risk(
+                f"asynchronous replication of {name}",
+                "a failover can lose its last commits",
+                f'set {SETTING} = "{ONE_STANDBY}" in [config."{inputs.get_group(name)}"] once its '
+                "standbys are healthy",
             )
-            yield Implied(notes=(note,))
+            yield Implied(risks=(risk,))
 
 
 def refuse_missing_standbys(inputs: Inputs) -> None:

@@ -23,7 +23,7 @@ from supervisor.model.messages.ring import GetRingStatus
 def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     machine = LocalMachine(fleet)
     # This also rejects an invalid file before anything is started.
-    first_steps = plan_new_ring(fleet)
+    first_steps = plan_new_ring(fleet, options, may_exist=machine.directory.exists())
     if options.dry_run and machine.read_supervisor_build() is None:
         setup_step = Step("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
         return show_plan_without_ring(fleet, [setup_step, *first_steps], [], options)

@@ -10,7 +10,7 @@ A *target* is a platform such as `x86_64-linux`. A plan is either a directory of
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,6 +18,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from builder.execution.faults import Fault
 from hart.keys.format import parse_key
 from stead.clones import get_deployer_name
 from stead.fleet.fleet_file import FleetFile
@@ -44,11 +45,14 @@ class BuildJob(Struct, frozen=True):
     target: str
     hosts: Mapping[str, HostSystem]
 
-    def open_builder(self, accepted: Sequence[str], *, sandbox: bool) -> Builder:
+    def open_builder(
+        self, accepted: Sequence[str], ignored_sources: Iterable[str], *, sandbox: bool
+    ) -> Builder:
         """Return a builder for the plan, on a machine that can build for the target.
 
         A generated plan lists the parts of the application that it omits. The build is refused
-        until the file provides them, or the user has `accepted` them with `--accept`.
+        until the file provides them, or the user has `accepted` them with `--accept`. So is
+        a build with a fault. A remote machine gets the `ignored_sources` too.
         """
         fleet, directory = self.fleet, self._provide_directory()
         source = BuildSource(
@@ -66,6 +70,9 @@ class BuildJob(Struct, frozen=True):
             glibc_advice=SSH_ADVICE if fleet.hosts or not fleet.aws_roles else AWS_ADVICE,
             sandbox=sandbox,
             is_brief=True,
+            refused_faults=tuple(fault for fault in Fault if {fault, "all"}.isdisjoint(accepted)),
+            provided_keys=tuple(self._list_provided_keys()),
+            ignored_sources=tuple(name for name in ignored_sources if not name.startswith("../")),
             check_plan=partial(
                 require_answers,
                 directory,

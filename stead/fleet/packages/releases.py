@@ -95,6 +95,17 @@ def refuse_edits(name: str, edits: Sequence[str]) -> None:
         raise ConflictError(f"the sources of {name}", cause, next=advice)
 
 
+def describe_ignored_files(name: str, sources: Sources) -> str:
+    """Return why unchanged sources need a build, or refuse one that would lack generated files."""
+    if not sources.local_files:
+        raise ConflictError(
+            f"the sources of {name}",
+            "lack the files that Git ignores, which their release contains",
+            next=f"generate those files; or to deploy without them, add --rebuild {name}",
+        )
+    return f"the files that Git ignores differ: {summarize_names(sorted(sources.local_files))}"
+
+
 def list_sources(records: Records, release: str) -> set[str]:
     return {build.sources for build in records.builds if build.release == release}
 
@@ -127,6 +138,9 @@ class ReleaseFinder:
         self._notes: list[str] = []
         self._drift: list[str] = []
         self._missing: set[str] = set()  # The releases that the depot lacks.
+
+    def has_new_sources(self) -> bool:
+        return any(self._find_recorded(name) is None for name in sorted(self._fleet.plans))
 
     def run(self) -> Releases:
         fleet, options = self._fleet, self._options
@@ -176,9 +190,8 @@ class ReleaseFinder:
                     return build
             advice = "check out that revision's commit, and apply the file"
             raise NotFoundError(f"release {release}", "is no longer recorded", next=advice)
-        key = self._read_sources(name).key
         # After a rebuild, the sources have two releases. The one that runs is listed first.
-        return next((build for build in builds if build.sources == key), None)
+        return next(filter(self._read_sources(name).is_source_of, builds), None)
 
     def _read_sources(self, name: str) -> Sources:
         """Hash a service's sources, once for all services with the same plan and target."""
@@ -254,7 +267,7 @@ class ReleaseFinder:
                 cause = "is neither in the depot nor on a host"
                 raise NotFoundError(f"release {recorded.release}", cause, next=advice)
             return recorded
-        key = self._sources[name].key
+        key = self._sources[name].key + self._sources[name].local_hash
         if key not in self._builds_by_hash:
             self._builds_by_hash[key] = self._find_or_build(name, recorded)
         return self._builds_by_hash[key]
@@ -264,28 +277,24 @@ class ReleaseFinder:
             return self._build(name, "--rebuild asks for it")
         if self._options.promotion is not None:
             return self._promote(name, self._options.promotion)
+        sources = self._sources[name]
+        if recorded is None and any(build.sources == sources.key for build in self._records.builds):
+            return self._build(name, describe_ignored_files(name, sources))
         if recorded is None:
             is_new = name not in self._state.fleet.declaration.list_built_releases()
             return self._build(name, "it has no release yet" if is_new else "its sources differ")
         if not self._is_available(name, recorded):
             return self._build(name, f"neither the depot nor a host has {recorded.release}")
-        has_other_plan = self._sources[name].local_hash != recorded.local_hash
-        if has_other_plan and needs_durable_release(self._fleet, self._state, name):
-            return self._build(name, "its release cannot keep every write")
-        if doubt := self._describe_doubt(name, recorded):
-            advice = f"to build it again: stead apply fleet.toml --rebuild {name}"
-            self._notes.append(f"{name} keeps {recorded.release}, although {doubt}; {advice}")
+        if sources.unknown and not self._options.sandbox:  # The sandbox hides such files.
+            return self._build(name, sources.unknown)
+        if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
+            if needs_durable_release(self._fleet, self._state, name):
+                return self._build(name, "its release cannot keep every write")
+            self._notes.append(
+                f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
+                f"to build it again: stead apply fleet.toml --rebuild {name}"
+            )
         return recorded
-
-    def _describe_doubt(self, name: str, recorded: Build) -> str:
-        """Return why a new build of the same sources might differ, or "" if it would not."""
-        sources = self._sources[name]
-        if sources.local_hash in ("", recorded.local_hash):
-            return sources.unknown
-        if self._fleet.plans[name].is_shipped:
-            return "your Stead has another plan for it"
-        names = summarize_names(sorted(sources.local_files))
-        return f"its build may read files that Git ignores, and they differ: {names}"
 
     def _is_available(self, name: str, build: Build) -> bool:
         return build.release not in self._missing or self._restore(name, build.release)
@@ -307,7 +316,10 @@ class ReleaseFinder:
     def _promote(self, name: str, promotion: Promotion) -> Build:
         """Return another environment's build of the same sources, and copy it to this depot."""
         key = self._sources[name].key
-        build = next((item for item in promotion.records.builds if item.sources == key), None)
+        builds = [item for item in promotion.records.builds if item.sources == key]
+        if self._sources[name].local_files:  # A clean clone promotes whatever was tested.
+            builds = list(filter(self._sources[name].is_source_of, builds))
+        build = next(iter(builds), None)
         if build is None:
             raise NotFoundError(
                 f"the sources of {name}",
@@ -355,7 +367,10 @@ class ReleaseFinder:
             previous = self._state.fleet.declaration.list_built_releases().get(name)
             visibility.refuse_public_upload(fleet, previous, target)
         job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
-        builder = job.open_builder(self._options.accepted, sandbox=self._options.sandbox)
+        ignored_sources = () if before.is_shipped else before.local_files
+        builder = job.open_builder(
+            self._options.accepted, ignored_sources, sandbox=self._options.sandbox
+        )
         release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
         # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
@@ -389,7 +404,9 @@ class ReleaseFinder:
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         names = tuple(sorted(keys))
-        build = Build(sources=after.key, release=release, keys=names, local_hash=after.local_hash)
+        # Only a build in place writes ignored files. Any other edit needs another build.
+        local_hash = (after if after.is_built_in_place else before).local_hash
+        build = Build(sources=after.key, release=release, keys=names, local_hash=local_hash)
         if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)

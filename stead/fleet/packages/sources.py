@@ -10,8 +10,8 @@
 - A plan that ships with Stead counts only with its name, so that a colleague's other version of
   Stead restarts no database.
 
-Inputs that may differ between clones of one commit have a second hash. It causes no build, but the
-command says when it differs from the release's.
+Inputs that may differ between clones of one commit have a second hash. For a plan of the user's,
+these are the ignored files that its steps can copy, and a release must match that hash too.
 """
 
 from __future__ import annotations
@@ -30,13 +30,15 @@ from builder.inputs.scope import find_scope, resolve, walk_filtered
 from builder.plan.folder import FILES, NOT_OF_THE_PLAN, PlanPlace, locate, read_optional, read_text
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
+from builder.plan.private_names import find_exclusion_reason
 from builder.plan.questions import QUESTIONS_FILE
-from builder.source.folder import select_files
+from builder.source.folder import PRIVATE_REASONS, select_files
 from hart.editor_files import is_editor_file
 from hart.image.build_values import locate_files, read_values
 from stead.fleet.plan_source import PlanSource
 from steadlib.errors import NotFoundError
 from steadlib.files import translate_os_errors, walk
+from supervisor.features.fleet.core.declaration import Build
 
 HASH_BYTES: Final = 12
 INSTALLED_DIRS: Final = ("node_modules", ".venv", "venv")  # These are too large to read each time.
@@ -71,6 +73,7 @@ class Sources(Struct, frozen=True, kw_only=True):
     paths: tuple[Path, ...] = ()
     unknown: str = ""
     is_built_in_place: bool = False
+    is_shipped: bool = False
 
     @property
     def key(self) -> str:
@@ -80,6 +83,13 @@ class Sources(Struct, frozen=True, kw_only=True):
     @property
     def local_hash(self) -> str:
         return _hash(self.local_files) if self.local_files else ""
+
+    def is_source_of(self, build: Build) -> bool:
+        """Return whether a recorded release has everything that a build would package now."""
+        # A clean clone lacks the ignored files that a build in place writes by itself.
+        ignores_local_files = self.is_shipped or (self.is_built_in_place and not self.local_files)
+        has_local_files = ignores_local_files or build.local_hash == self.local_hash
+        return build.sources == self.key and has_local_files
 
     def list_edits(self, later: Sources, *, with_pins: bool = True) -> list[str]:
         """Return the files that differ in a later state, optionally without those of pins."""
@@ -109,7 +119,8 @@ def read_sources(
         # A wheel has copies in place of the repository's symlinks.
         paths = {name: source.directory / name for name, _ in walk(resolve(source.directory))}
         files = {name: _hash_file(path) for name, path in paths.items() if path.is_file()}
-        return Sources(files={}, settings={**settings, "plan": source.text}, local_files=files)
+        settings["plan"] = source.text
+        return Sources(files={}, settings=settings, local_files=files, is_shipped=True)
     try:
         place = locate(source.directory, target)
     except NotFoundError as error:
@@ -134,7 +145,13 @@ def read_sources(
     # Accepting an omission edits the questions, which no build reads.
     uncounted = {*skipped, *secrets.values(), resolve(place.directory / QUESTIONS_FILE)}
     # Named files that are not among the sources, because Git ignores them, go into the second hash.
-    named = {path for top in scope.named & roots for path in _walk_written(top, scope.outputs)}
+    named = {
+        path
+        for top in scope.named & roots
+        for path in _walk_written(top, scope.outputs)
+        if find_exclusion_reason(path.relative_to(top).parts)
+        not in PRIVATE_REASONS  # As in a build.
+    }
     base = resolve(source.directory)
     return Sources(
         files=_read_digests(source_files - uncounted, base),

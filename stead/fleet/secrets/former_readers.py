@@ -21,7 +21,7 @@ from stead.fleet.placement import list_pinned
 from stead.fleet.secrets.actions import Planned, RemoveHosts
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.new_readers import find_reader_of_all
-from stead.fleet.steps import Step
+from stead.fleet.steps import Step, plan_risk
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.planning_messages import SecretFacts
@@ -116,8 +116,8 @@ def _keeps_author(inputs: Inputs, access: GroupAccess) -> bool:
     return bool(access.rules) and is_managed and is_reader and not has_role
 
 
-def advise_rotation(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[str, ...]:
-    """Return one note that names the secrets which the removed hosts know."""
+def plan_known_secrets(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[Step, ...]:
+    """Return one risk that names the secrets which the removed hosts know."""
     declared: set[str] = set()
     others: set[str] = set()
     for removal in removals:
@@ -139,4 +139,4 @@ def advise_rotation(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[st
     if others:
         method = "as in docs/reference/secrets.md#rotating-secrets"
     advice = f"unless you trust those hosts, rotate each secret that encrypts no data {method}"
-    return (f"the removed readers know these secrets: {names}; next: {advice}",)
+    return (plan_risk("known secrets", f"the removed readers know {names}; {advice}"),)

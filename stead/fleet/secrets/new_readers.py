@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from stead.fleet.placement import list_pinned
 from stead.fleet.secrets.actions import AddHosts, AddRoleKeys, Planned, combine
 from stead.fleet.secrets.identities import check_identities
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
@@ -44,13 +45,25 @@ def plan_new_readers(
         for key, secret in incomplete.items()
         if any(map(inputs.state.is_reachable, secret.readers))
     }
-    unreadable = {key: secret for key, secret in incomplete.items() if key not in readable}
+    unreadable = {
+        key: secret
+        for key, secret in incomplete.items()
+        if key not in readable and not _is_lost_certificate(inputs, access, key, secret)
+    }
     parts: list[Planned[AddHosts | AddRoleKeys]] = [
         _report_unreadable(access, unreadable),
         _plan_hosts(inputs, access, readable),
         _plan_role_keys(inputs, access, readable),
     ]
     return combine(parts)
+
+
+def _is_lost_certificate(
+    inputs: Inputs, access: GroupAccess, key: str, secret: SecretFacts
+) -> bool:
+    """Return whether ../certificates.py has a secret issued again, or a backup restores it."""
+    has_listed_reader = not list_pinned(inputs.declaration).isdisjoint(secret.readers)
+    return is_certificate_secret(key) and not has_listed_reader and not access.aws_roles
 
 
 def find_reader_of_all(inputs: Inputs, secrets: Mapping[str, SecretFacts]) -> str | None:

@@ -60,6 +60,7 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     rotations: tuple[RotateSecret, ...]  # Phase 3.
     removals: tuple[Removal, ...]  # Phase 4.
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
+    risks: tuple[Step, ...]
     notes: tuple[str, ...]
     drift: tuple[str, ...]  # The differences that no step resolves.
 
@@ -115,6 +116,9 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
         rotations=rotations.actions,
         removals=removals.actions,
         obstacles=(*key_obstacles, *summary.obstacles),
+        risks=former_readers.plan_known_secrets(
+            inputs, [action for action in removals.actions if isinstance(action, RemoveHosts)]
+        ),
         notes=(*summary.notes, *_explain_removals(inputs, access, removals.actions)),
         drift=(*summary.drift, *rotation.list_diverged(inputs, replaced)),
     )
@@ -162,9 +166,7 @@ def plan_removals(
 def _explain_removals(
     inputs: Inputs, access: Mapping[str, GroupAccess], removals: Sequence[Removal]
 ) -> list[str]:
-    """Return the notes on what removed readers know, and on the removals that hosts cannot make."""
-    removed_hosts = [action for action in removals if isinstance(action, RemoveHosts)]
-    notes = list(former_readers.advise_rotation(inputs, removed_hosts))
+    """Return a note if the removals include one that the hosts cannot make by themselves."""
 
     # Hosts cannot remove readers in a locked ring, which requires an operator's signature, or for
     # AWS roles, whose rules and keys are not in the declaration.
@@ -174,8 +176,8 @@ def _explain_removals(
         return isinstance(action, RemoveHosts) and bool(access[action.group].aws_roles)
 
     if any(map(is_left_to_command, removals)):
-        notes.append("removed readers keep their access until stead apply sees the hosts converge")
-    return notes
+        return ["removed readers keep their access until stead apply sees the hosts converge"]
+    return []
 
 
 def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:

@@ -132,5 +132,5 @@ def _plan_deletion(inputs: Inputs, group: str, facts: GroupFacts) -> Planned[Del
         step = Step("remove", subject, "no AWS role needs them", is_removal=True)
         return Planned(actions=(DeleteRules(step=step, group=group, author=author),))
     if readers:
-        return Planned(notes=(f"the {subject} are not removed, because no reader is reachable",))
+        return Planned(drift=(f"the {subject} are not removed, because no reader is reachable",))
     return Planned()

@@ -28,7 +28,7 @@ from stead.fleet.secrets.actions import NewValue, Planned, RotateSecret
 from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
-from stead.fleet.steps import Step
+from stead.fleet.steps import Step, plan_risk
 from stead.fleet.takeover import list_running
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
@@ -59,12 +59,8 @@ def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
         cause = f"is not in {fleet.source}{did_you_mean(name, fleet.secrets)}"
         raise UsageError(f"secret {name}", cause, next="name one of its [secret] tables")
     source = "generate a value" if secret.is_generated else "ask"
-    notes = []
     if name in inputs.supplied_secrets:
-        source = f"use {to_variable(name)}"
-        notes.append(
-            f"{to_variable(name)} must hold a new value; it is not compared with the old one"
-        )
+        source = f"use {to_variable(name)}, which must hold a new value,"
     stages = order_keys(secret.keys)
     order = ", then ".join(" and ".join(map(str, keys)) for keys in stages)
     reason = f"{source} for {order}; the old value is lost, as is any data encrypted with it"
@@ -81,7 +77,7 @@ def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
         awaits_configuration=has_new_second_key and _are_serving(inputs, secret.keys),
     )
     obstacles = (*check_reachable(inputs, name), *_check_former_keys(inputs, name))
-    return Planned(actions=(action,), obstacles=obstacles, notes=tuple(notes))
+    return Planned(actions=(action,), obstacles=obstacles)
 
 
 def _check_former_keys(inputs: Inputs, name: str) -> tuple[ConflictError, ...]:
@@ -164,8 +160,8 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
     return access.hosts.union(access.role_keys, instances, kept)
 
 
-def warn_about_outages(inputs: Inputs, verdicts: Mapping[str, GroupVerdict]) -> Iterator[str]:
-    """Yield a warning for each rotation whose old and new values cannot overlap."""
+def plan_outages(inputs: Inputs, verdicts: Mapping[str, GroupVerdict]) -> Iterator[Step]:
+    """Yield a risk for each rotation whose old and new values cannot overlap."""
     for name in inputs.rotated_secrets:
         keys = inputs.fleet.secrets[name].keys
         if len(keys) == 1 or len(order_keys(keys)) > 1:
@@ -174,10 +170,8 @@ def warn_about_outages(inputs: Inputs, verdicts: Mapping[str, GroupVerdict]) -> 
         for key in map(to_second_key, keys):
             if key.group in verdicts and key.key in verdicts[key.group].declared_keys:
                 advice = f'add "{key}" to its keys'
-        yield (
-            f"requests can fail until all services have the new secret {name}; "
-            f"to avoid it, {advice}"
-        )
+        reason = f"requests can fail until all services have the new secret {name}"
+        yield plan_risk("failed requests", reason, advice)
 
 
 def list_diverged(inputs: Inputs, replaced: Mapping[str, frozenset[str]]) -> Iterator[str]:

@@ -10,13 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stead.fleet import placement
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
-from stead.fleet.checks import check_references
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import HostSteps, Site
 from stead.fleet.placement import HostSetup
 from stead.fleet.plan_text import show_steps
+from stead.fleet.review import review_file
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import record_hosts
@@ -31,7 +30,6 @@ from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.core.validation import validate
 
 
 class SshRing(Ring):
@@ -76,7 +74,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
         else:
             steps = set_up_hosts(setup, options)
             if not connections.contact:  # This dry run has no supervisor to ask.
-                first_steps = plan_new_ring(fleet) if setup.is_new_ring else []
+                first_steps = plan_new_ring(fleet, options) if setup.is_new_ring else []
                 drift = list(map(str, connections.failures.values()))
                 return show_plan_without_ring(fleet, [*steps, *first_steps], drift, options)
             if options.dry_run and not options.as_json:
@@ -120,12 +118,12 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
         for entry, lines in setup.describe().items()
     ]
     # An invalid file is rejected before the setup changes any host.
+    hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
     if setup.is_new_ring:
-        plan_new_ring(fleet)
+        plan_new_ring(fleet, options, hostnames)
         steps[:0] = setup.plan_replacement()
     elif state is not None and state.fleet.revision:
-        check_references(fleet, state)
-        validate(placement.build_declaration(fleet, state, HostSetup()))
+        review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)
     if options.dry_run:
         if members := setup.list_members():
             setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.

@@ -33,8 +33,13 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from steadlib.wire import decode_map
-from supervisor.base.control.client import PartCallback, ProgressCallback, ignore
+from steadlib.wire import decode_map, encode
+from supervisor.base.control.client import (
+    PartCallback,
+    ProgressCallback,
+    check_request_size,
+    ignore,
+)
 from supervisor.features.fleet.core.declaration import DeclaredHost
 from supervisor.features.fleet.core.validation import MEMBER_ID
 from supervisor.features.fleet.messages import FleetState, GetFleet
@@ -320,6 +325,7 @@ class Connections(ExitStack):
         `say` receives the progress messages, and `on_part` the parts of a streamed reply.
         """
         fields = dict(request)
+        check_request_size(encode(fields))
         operation = Forward(str(fields.pop("command")), fields, with_parts=on_part is not ignore)
         decode = partial(decode_map, subject="reply")
         host = self.open_member(self.find_entry(target))

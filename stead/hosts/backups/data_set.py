@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import fcntl
 import json
+import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -25,6 +26,7 @@ from stead.hosts.backups.data_directory import DataDirectory
 from stead.hosts.backups.restic import Repository
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, write_atomic
+from steadlib.linux.program import run_program
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
     HOST_PLACE,
@@ -35,6 +37,7 @@ from supervisor.model.backups.backup_state import (
 )
 
 HOST_BACKUPS_DIR: Final = "backups"  # It has the repository of HOST_PLACE, and its key.
+VERSION_TIMEOUT_S = 30.0  # This allows for a busy host.
 
 
 class DataSet(Struct, frozen=True, kw_only=True):
@@ -119,18 +122,29 @@ class DataSet(Struct, frozen=True, kw_only=True):
         self.access_file("ssh_config", ssh_config)
 
 
-def find_restic() -> Path:
-    """Return the host bundle's restic. A host that was installed without it may have its own."""
+def find_restic(*, oldest: tuple[int, int] | None = None) -> Path:
+    """Return the host bundle's restic. A host that was installed without it may have its own.
+
+    That one is passed over if its version is before `oldest`.
+    """
     if package := InstalledTree(ROOT).find(Ident("stead", "backup")):
         return package.path / "bin/restic"
-    if program := shutil.which("restic"):
+    program = shutil.which("restic")
+    if program and (oldest is None or read_restic_version(program) >= oldest):
         return Path(program)
     try:
         return download_restic()
     except SteadError as error:
-        error.cause += "; restic is not installed, so it had to be downloaded"
-        error.next = "install Stead with install.sh, or install restic"
+        error.cause += "; no recent restic is installed, so it had to be downloaded"
+        error.next = "install Stead with install.sh, or install a recent restic"
         raise
+
+
+def read_restic_version(program: str) -> tuple[int, int]:
+    """Return the major and the minor version, or zeros if the program does not tell them."""
+    output = run_program([program, "version"], timeout_s=VERSION_TIMEOUT_S).text
+    match = re.match(r"restic (\d+)\.(\d+)", output)
+    return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 def download_restic() -> Path:

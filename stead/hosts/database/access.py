@@ -61,11 +61,21 @@ class Database(NamedTuple):
         return self.bound.server if self.bound else f"{self.service}-{self.kind}"
 
 
-def run_shell(database: Database, arguments: Sequence[str], *, is_admin: bool) -> int:
-    command = [PROGRAM, "database", "host-shell", *(["--admin"] if is_admin else [])]
-    if bound := database.bound:
+def format_shell_command(
+    service: str, kind: str, bound: BoundDatabase | None, *, is_admin: bool
+) -> list[str]:
+    """Return the arguments with which `stead` runs a database's client on the database's host."""
+    command = ["database", "host-shell", *(["--admin"] if is_admin else [])]
+    if bound is not None:
         command += ["--bound", bound.group, bound.user, bound.database]
-    return database.host.ssh.run_attached([*command, database.service, database.kind, *arguments])
+    return [*command, service, kind]
+
+
+def run_shell(database: Database, arguments: Sequence[str], *, is_admin: bool) -> int:
+    command = format_shell_command(
+        database.service, database.kind, database.bound, is_admin=is_admin
+    )
+    return database.host.ssh.run_attached([PROGRAM, *command, *arguments])
 
 
 def save_dump(connection: AbstractContextManager[Database], file: str, *, force: bool) -> None:

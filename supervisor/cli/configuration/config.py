@@ -354,7 +354,7 @@ def show_applied(result: ConfigResult, *, dry_run: bool) -> None:
         if rollout.is_unfinished:
             line += f"; stead rollout status {result.group} --watch"
         say(line)
-    if result.accepted or result.superseded:
+    elif result.accepted or result.superseded:
         line = f"applied on {result.rendered} of {result.accepted} hosts"
         if result.superseded:
             line += f"; a newer version is already on {', '.join(result.superseded)}"

@@ -27,7 +27,7 @@ from hart.ident import Ident
 from hart.keys.cache import KeyCache, KeyKind, parse_key
 from hart.metafiles import Metadata
 from hart.toml import dumps
-from steadlib.errors import ConfigError, InputError, NotFoundError, SteadError, UsageError
+from steadlib.errors import InputError, NotFoundError, SteadError, UsageError
 from supervisor.api.commands.configuration import config_store
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -48,7 +48,7 @@ from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdic
 from supervisor.features.fleet.release_settings import ReleaseSettings
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.secrets import sealed
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, check_binds
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.model.template_rendering.release import refuse_non_finite
 
@@ -259,42 +259,23 @@ class GroupCheck:
 
     def _validate(self, release: ReleaseSettings, running: ReleaseSettings | None) -> GroupVerdict:
         """Check the draft's binds and configuration against a release, or raise an error."""
-        if self._spec is not None:
-            check_binds(self._spec, release.metadata.binds)
-            admission.check_balancers(self._spec, release.metadata.exports)
         config = release.convert(self._config)
         problems = release.list_problems(config)
         if self._serving:
             # A required key that is already missing must come from each host's own settings.
             known = (running or release).list_problems(self._current_config)
             problems = [item for item in problems if not (item.is_missing and item in known)]
-        if problems:
-            summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
-            raise ConfigError(str(self._group), summary)
+        verdict = release.judge(str(self._group), self._draft, config, problems)
         if self._spec is not None:
+            admission.check_balancers(self._spec, release.metadata.exports)
             refuse_misread_values(
                 release.metadata,
                 *layered([(PACKAGE_LAYER, release.defaults), ("file", config)]),
                 group=str(self._group),
                 service_dir=self._host.root.service(self._spec.name),
             )
-        ports = release.list_ports(config)
-        keeps_ports = ports == (running or release).list_ports(self._current_config)
-        # A key that the group already has was pointed out when it was added.
-        present = release.find_misspelt_keys(self._current_config)
-        return GroupVerdict(
-            config=dumps(config),
-            warnings=[
-                f"{self._group} has no default for the key {key}; did you mean {intended}?"
-                for key, intended in release.find_misspelt_keys(config).items()
-                if key not in present
-            ],
-            ports=ports,
-            default_addresses=release.default_addresses,
-            listening_members=self._serving if keeps_ports else [],
-            secret_keys=sorted(release.schema.secrets()) if release.schema else [],
-            declared_keys=sorted(release.schema.declared()) if release.schema else [],
-        )
+        keeps_ports = verdict.ports == (running or release).list_ports(self._current_config)
+        return replace(verdict, listening_members=self._serving if keeps_ports else [])
 
     async def _predict_effects(self, config: str) -> list[str]:
         """Render a configuration for this host's member of the group, if it has one."""

@@ -91,7 +91,11 @@ class GroupVerdict(Struct, kw_only=True):
     config: str  # The draft's configuration, with the types that the schema declares.
     error: str = ""
     unchecked_reason: str = ""  # Why the package could not be read.
-    warnings: list[str] = []
+    misspelt_keys: dict[str, str] = {}  # The unknown keys that resemble a default, with that one.
+    misspelt_kept_keys: list[str] = []  # The unknown keys in [keep] that resemble a known one.
+    workers: list[str] | None = None  # None if the package or the responding host cannot say.
+    jobs: list[str] = []
+    unmentioned_ports: list[int] = []  # The published ports that no setting or plan mentions.
     ports: list[int] = []
     default_addresses: dict[str, str] = {}  # The package's defaults for the keys with an address.
     listening_members: list[str] = []  # The members that already serve with these ports.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Final
 
@@ -10,9 +11,13 @@ from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import merge
 from hart.config.schema import Problem, Schema
 from hart.metafiles import Metadata
-from hart.toml import loads
+from hart.toml import dumps, loads
+from steadlib.errors import ConfigError
 from supervisor.base.text import flatten_table
+from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
+from supervisor.model.lifecycle.processes import parse_processes
+from supervisor.model.spec.spec import ServiceSpec, check_binds
 from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
 
 # The configuration keys that may hold the address on which a service listens.
@@ -68,6 +73,42 @@ class ReleaseSettings:
         exported = exported_ports(self.metadata, merge(self.defaults, config))
         return sorted({*filter(None, map(parse_port, flatten_table(merge(*exported)).values()))})
 
+    def judge(
+        self, group: str, draft: GroupDraft, config: Config, problems: Sequence[Problem]
+    ) -> GroupVerdict:
+        """Return what the release says about a draft with this converted configuration.
+
+        Raise an error if its binds are wrong, or for `problems`, which the schema has found.
+        """
+        spec = ServiceSpec.parse(draft.spec, thing=group) if draft.spec else None
+        if spec is not None:
+            check_binds(spec, self.metadata.binds)
+        if problems:
+            summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
+            raise ConfigError(group, summary)
+        subject = f"service.toml of {self.metadata.ident}"
+        tables = loads(self.metadata.service or "", thing=subject)
+        processes = parse_processes(tables, new_privileges=None, subject=subject)
+        kept_keys = map(".".join, draft.scope.kept if draft.scope is not None else ())
+        published = {item.port for item in spec.publish if item.port} if spec else set()
+        return GroupVerdict(
+            config=dumps(config),
+            misspelt_keys=self.find_misspelt_keys(config),
+            misspelt_kept_keys=[key for key in kept_keys if self._is_misspelt(key)],
+            workers=sorted(name for name, item in processes.items() if item.schedule is None),
+            jobs=sorted(name for name, item in processes.items() if item.schedule is not None),
+            unmentioned_ports=sorted(published - self._list_numbers(config)),
+            ports=self.list_ports(config),
+            default_addresses=self.default_addresses,
+            secret_keys=sorted(self.schema.secrets()) if self.schema else [],
+            declared_keys=sorted(self.schema.declared()) if self.schema else [],
+        )
+
+    def _list_numbers(self, config: Config) -> set[int]:
+        """Return the numbers in the settings and in the plan, any of which may be a port."""
+        text = f"{dumps(merge(self.defaults, config))}\n{self.metadata.manifest}"
+        return set(map(int, re.findall(r"\b[0-9]{1,5}\b", text)))
+
     def needs_edit(self, running: ReleaseSettings, current: Config, edited: Config) -> bool:
         """Return whether an edit is meant for this release rather than for the running one.
 
@@ -81,7 +122,16 @@ class ReleaseSettings:
 
     def _knows(self, key: str) -> bool:
         """Return whether the defaults or the schema mention a dotted key, or a table above it."""
+        return any(key == name or key.startswith(f"{name}.") for name in self._list_known_keys())
+
+    def _is_misspelt(self, key: str) -> bool:
+        """Return whether they mention neither a key nor its table, but a similar key."""
+        names = self._list_known_keys()
+        is_known = self._knows(key) or any(name.startswith(f"{key}.") for name in names)
+        return not is_known and bool(get_close_matches(key, names, cutoff=TYPO_SIMILARITY))
+
+    def _list_known_keys(self) -> set[str]:
         known = set(flatten_table(self.defaults))
         if self.schema is not None:
             known |= self.schema.keys() | self.schema.declared()
-        return any(key == name or key.startswith(f"{name}.") for name in known)
+        return known

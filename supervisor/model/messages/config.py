@@ -41,8 +41,9 @@ class ConfigResult(Struct, kw_only=True):
     - A change that starts a rollout sets `rollout`.
     - An update of an existing secret sets `secret`, `services` and `hosts`, as a list of names.
       If the request waited, it also sets `accepted` and `rendered`.
-    - Any other change, if the request waited for the members, sets `hosts` to their number, and
-      sets `accepted`, `rendered`, `failed`, `superseded` and `awaited_members`.
+    - Any other change, also one with a rollout, sets `hosts` to the number of members if the
+      request waited. It then also sets `accepted`, `rendered`, `failed`, `superseded` and
+      `awaited_members`.
     """
 
     group: str

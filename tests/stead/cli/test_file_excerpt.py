@@ -6,10 +6,13 @@ import pytest
 
 from hart import toml_hints
 from stead.cli.file_excerpt import quote_mistake
-from stead.fleet.apply import plan_new_ring
+from stead.fleet.apply import ApplyOptions, plan_new_ring
 from stead.fleet.fleet_file import parse_fleet_file, read_document
 from steadlib.errors import SteadError
 
+OPTIONS = ApplyOptions(
+    root=None, dry_run=True, yes=False, can_prompt=False, as_json=False, wait_s=0
+)
 FILE = """\
 fleet.name = "shop"
 hosts.web1 = ["web"]
@@ -29,7 +32,7 @@ def directory(tmp_path, monkeypatch):
 def catch_error(text, file="fleet.toml", environment="production"):
     Path(file).write_text(text)
     with pytest.raises(SteadError) as caught:
-        plan_new_ring(parse_fleet_file(read_document(file), file, environment))
+        plan_new_ring(parse_fleet_file(read_document(file), file, environment), OPTIONS)
     return caught.value
 
 

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from stead.fleet.ring import Ring
-from steadlib.errors import ConfigError, ConflictError
+from steadlib.errors import ConfigError, ConflictError, LimitError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.features.fleet.secrets.messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
@@ -91,7 +91,7 @@ def test_a_mistake_names_its_place_and_publishes_nothing(fleet):
         ("port = 5432", "", ConfigError, "[service.web]"),
         ("port = 5432", 'port = "many"', ConfigError, '[service.db] with [config."db.default"]'),
         ('config."web.', 'config."wbe.', ConfigError, '[config."wbe.default"]'),
-        ("good", "x" * 70_000, ConfigError, '[service.web] with [config."web.default"]'),
+        ("good", "x" * 70_000, LimitError, '[config."web.default"]'),
     ]:
         result = refuse(fleet, FILE.replace(old, new), error.exit_code, "--yes", "--json")
         assert_error(result, error.error_code, thing=f"standard input {place}")
@@ -197,6 +197,7 @@ def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
     environ |= {"STEAD_SECRET_SHARED": "from-the-ci\n", "STEAD_SECRET_ALERTS": url}
     apply(fleet, FILE, "--yes", on=("--on", "h2"))
     assert get_password(fleet) == "from-the-ci"
+    refuse(fleet, FILE, 6, on=("--on", "h2"))  # A token cannot compare the variable's value.
     add_host(fleet)
     refuse(fleet, WITH_H3, 8, on=("--on", "h2"))
     apply(fleet, FILE.replace("[hosts]", "alerts = true\n[hosts]"), "--wait", "0")

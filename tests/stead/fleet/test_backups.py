@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
 from stead.fleet.backups import keys
-from stead.fleet.backups.plan import warn_about_missing_backups
+from stead.fleet.backups.plan import plan_data_risks
 from stead.fleet.packages.releases import Releases
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from stead.hosts.backups import local_keys
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
 from supervisor.features.fleet.data.keeper import DataKeeper
@@ -387,21 +388,21 @@ def test_a_corrected_location_is_searched_again(fleet, worker):
 def test_the_plan_says_that_backups_in_a_directory_stay_behind(
     fleet, worker, location, count, is_lost
 ):
-    def list_warnings(hosts):
+    def list_risks(hosts):
         result = apply(fleet, render(hosts, {"backup-to": location}), "--dry-run", code=12)
-        return [line for line in result.stderr.splitlines() if "backups of db" in line]
+        return [line for line in result.stdout.splitlines() if "accept new backups of db" in line]
 
     apply(fleet, render({"h1": ["web"], "h2": ["db"]}, {"backup-to": location}), "--yes")
     write(fleet, fleet.hosts[1], "1")
     fleet.wait(5)
-    assert not list_warnings({"h1": ["web"], "h2": ["db", "web"]})
+    assert not list_risks({"h1": ["web"], "h2": ["db", "web"]})
     if is_lost:
         fleet.lose_host(fleet.hosts[1])
         fleet.wait(60)
 
-    warnings = list_warnings({"h1": ["web", "db"]} | ({} if is_lost else {"h2": []}))
+    risks = list_risks({"h1": ["web", "db"]} | ({} if is_lost else {"h2": []}))
 
-    assert ["h2" in line for line in warnings] == [True] * count
+    assert ["h2" in line for line in risks] == [True] * count
 
 
 @pytest.mark.parametrize(("location", "count"), [("/var/backups/mine", 1), (LOCATION, 0)])
@@ -428,9 +429,9 @@ def test_a_host_that_takes_over_backs_up_to_its_directory_at_once(fleet, worker,
         ("stead/web-server", {"local_files": ("certificates",)}, 0),
     ],
 )
-def test_the_plan_warns_about_data_without_backups(ident, needs, count):
+def test_data_without_backups_is_a_risk_to_accept(ident, needs, count):
     file = replace(build_file({"ident": ident}), needs={"web": PackageNeeds(release="", **needs)})
-    assert len([*warn_about_missing_backups(file, RingState.build_empty(""))]) == count
+    assert len([*plan_data_risks(file, Declaration(), RingState.build_empty(""))]) == count
 
 
 @pytest.mark.parametrize(

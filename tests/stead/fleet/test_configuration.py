@@ -4,7 +4,7 @@ from tomllib import loads
 
 import pytest
 
-from stead.fleet.configuration import build_drafts
+from stead.fleet.configuration import build_drafts, describe_unowned_keys
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
 from supervisor.features.fleet.planning_messages import GroupFacts
@@ -17,8 +17,9 @@ TOKEN = {"db": {"token": {"secret": f"ring:{GROUP}/db.token"}}}
 
 
 def draft(groups, scopes=None, **tables):
-    state, notes = build_ring_state(Declaration(config_scopes=scopes or {}), groups), []
-    return build_drafts(build_file(**tables), state, notes), notes
+    state = build_ring_state(Declaration(config_scopes=scopes or {}), groups)
+    file = build_file(**tables)
+    return build_drafts(file, state), list(describe_unowned_keys(file, state))
 
 
 @pytest.mark.parametrize(

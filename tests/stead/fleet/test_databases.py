@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from stead.fleet.implied.complete import Completion
 from stead.fleet.implied.standbys import count_synchronous_hosts
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.model.secrets import sealed
@@ -138,10 +139,11 @@ def test_a_client_without_hosts_needs_no_password(fleet):
 
 
 @pytest.mark.parametrize("need", ["server_version = 17", 'server_extensions = ["vector"]'])
-def test_the_plan_warns_if_a_client_asks_for_another_postgresql(fleet, need):
+def test_another_postgresql_than_a_client_asks_for_must_be_accepted(fleet, need):
     publish_client(fleet, "shop", need)
-    result = apply(fleet, build_file(declare("shop")), "--dry-run", "--json", code=12)
-    assert len(json.loads(result.stdout)["notes"]) == 2  # The other one is about backups.
+    error = json.loads(apply(fleet, build_file(declare("shop")), "--json", code=6).stderr)
+    risks = [step for step in error["data"]["removals"] if step.startswith("accept ")]
+    assert len(risks) == 2  # The other one is about backups.
 
 
 def test_the_exported_file_applies_without_a_change(fleet):
@@ -252,7 +254,7 @@ def test_an_older_server_package_serves_one_client(fleet):
 def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop"))
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: Completion(fleet=fleet)):
         apply(fleet, text, "--yes")
     for host in fleet.hosts:
         run(host, "svc", "stop", "shop")
@@ -329,7 +331,7 @@ def test_the_hosts_that_a_synchronous_setting_needs(setting, count):
 
 
 @pytest.mark.parametrize("is_new", [True, False])
-def test_three_hosts_replicate_synchronously_from_the_start_or_else_get_a_warning(fleet, is_new):
+def test_three_hosts_replicate_synchronously_from_the_start_or_else_accept_the_risk(fleet, is_new):
     add_host(fleet)
     publish_client(fleet, "shop")
     alone = build_file(
@@ -339,10 +341,11 @@ def test_three_hosts_replicate_synchronously_from_the_start_or_else_get_a_warnin
     if not is_new:
         apply(fleet, alone, "--yes")
 
-    notes = json.loads(apply(fleet, replicated, "--yes", "--json").stdout)["notes"]
+    steps = json.loads(apply(fleet, replicated, "--yes", "--json").stdout)["steps"]
 
     assert ("settings" in read_config(fleet, "postgresql")) == is_new
-    assert any("synchronous_standby_names" in note for note in notes) != is_new
+    risks = [step["because"] for step in steps if step["act"] == "accept"]
+    assert any("synchronous_standby_names" in risk for risk in risks) != is_new
     apply(fleet, replicated, "--dry-run")
     apply(fleet, alone + "[role.spare]\n", "--yes")
     assert "settings" not in read_config(fleet, "postgresql")

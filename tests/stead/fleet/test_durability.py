@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.implied.complete import complete_file
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
 from stead.fleet.packages.sources import read_sources
 from stead.fleet.placement import HostSetup, build_declaration
@@ -16,7 +15,7 @@ from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Build
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.state import HostSystem
-from tests.support.fleet_planning import build_ring_state
+from tests.support.fleet_planning import build_ring_state, complete_or_refuse
 
 GROUP, TARGET = "queue.default", "x86_64-linux"
 OLD = PackageNeeds(release="shop/redis/8.8.0/20260101000000")
@@ -47,7 +46,7 @@ def build_state(needs):
 
 def complete(file, state, needs):
     declaration = build_declaration(file, state, HostSetup())
-    return complete_file(file, declaration, state, {"queue": needs}).fleet
+    return complete_or_refuse(file, declaration, state, {"queue": needs})
 
 
 def list_builds(file, state):

@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.implied.complete import complete_file
 from stead.fleet.inherited_addresses import is_address
 from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.ring import RingState
@@ -17,7 +16,7 @@ from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.planning_messages import GroupFacts
 from tests.support.errors import raises_error
-from tests.support.fleet_planning import GROUP, build_file, build_ring_state
+from tests.support.fleet_planning import GROUP, build_file, build_ring_state, complete_or_refuse
 from tests.support.sim.fleet.fleet_files import apply, fleet, refuse
 from tests.support.sim.fleet.service import PACKAGE
 
@@ -37,7 +36,7 @@ def declare(file):
 
 def complete(file, state, **options):
     declaration = build_declaration(file, state, HostSetup())
-    return complete_file(file, declaration, state, {}, **options).fleet
+    return complete_or_refuse(file, declaration, state, {}, **options)
 
 
 def list_missing_lines(file, state):

@@ -101,8 +101,12 @@ def test_a_mistyped_member_or_key_gets_a_suggestion(fleet):
     for typo in ("H2", '"h2.example.org"', '"10.0.0.2"'):
         assert list_suggestions(FILE.replace("h2 =", f"{typo} =")) == ["h2"]
     assert list_suggestions(FILE.replace("h2 =", "mail =")) == []
-    assert list_suggestions(FILE.replace("port =", "prot =")) == ["port"]
-    assert list_suggestions(FILE.replace(":password", ":pasword")) == ["password"]
+    for old, typo, intended in (
+        ("port =", "prot =", "port"),
+        (":password", ":pasword", "password"),
+    ):
+        refusal = apply(fleet, FILE.replace(old, typo), "--dry-run", code=3).stderr
+        assert f"did you mean {intended}?" in refusal
 
 
 @pytest.mark.simulation

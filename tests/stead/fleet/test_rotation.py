@@ -197,3 +197,17 @@ def test_an_expulsion_advises_rotating_a_declared_secret_as_a_whole(fleet):
 
     advice = {(row["group"], row["key"]): row["next"] for row in reply["secrets"]}
     assert advice == {("web.default", "password"): "stead apply --rotate shared"}
+
+
+def test_a_variable_with_another_value_is_refused_until_a_rotation(fleet, environ):
+    environ["STEAD_SECRET_SHARED"] = "leaked"
+    apply(fleet, FILE, "--yes")
+    apply(fleet, FILE, "--dry-run")
+
+    environ["STEAD_SECRET_SHARED"] = "replacement"
+    apply(fleet, FILE, "--dry-run", code=6)
+    apply(fleet, FILE, "--yes", code=6)
+
+    apply(fleet, FILE, "--yes", "--rotate", "shared")
+    assert get_password(fleet) == "replacement"
+    apply(fleet, FILE, "--dry-run")

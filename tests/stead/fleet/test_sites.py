@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from stead.fleet.implied.complete import Completion
 from supervisor.features.fleet import host_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
@@ -83,7 +84,7 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: Completion(fleet=fleet)):
         apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")
@@ -273,7 +274,9 @@ def test_the_status_fails_without_an_effect_that_the_file_asks_for(fleet, effect
 @pytest.mark.parametrize("place", ["fleet", "service"])
 def test_isolation_that_a_host_cannot_enforce_fails_the_apply_and_the_status(fleet, place):
     keys = {place: "isolate = true"}
-    text = build_file(declare(keys=keys.get("service", "")), settings=keys.get("fleet", ""))
+    text = build_file(
+        declare(keys=f"publish = []\n{keys.get('service', '')}"), settings=keys.get("fleet", "")
+    )
     assert "isolate is not in force" in apply(fleet, text, "--yes", code=11).stderr
     assert check(fleet) == 12
 

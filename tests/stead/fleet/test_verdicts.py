@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.fleet.verdicts import BATCH_BYTES, require_valid, split_by_size
+from stead.fleet.refusals import refuse_all
+from stead.fleet.verdicts import BATCH_BYTES, find_invalid_groups, split_by_size
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
 from tests.support.explanations import raises_explained
 
@@ -41,6 +42,10 @@ def test_a_size_is_measured_in_bytes():
 )
 def test_the_error_for_an_invalid_group_names_its_tables(draft, tables):
     fleet, drafts = SimpleNamespace(source="fleet.toml"), {"web.default": draft}
-    require_valid(fleet, drafts, {"web.default": GroupVerdict(config="")})
+    refuse_all(find_invalid_groups(fleet, drafts, {"web.default": GroupVerdict(config="")}))
     with raises_explained("config", "fleet.toml", "cause", *tables):
-        require_valid(fleet, drafts, {"web.default": GroupVerdict(config="", error="cause")})
+        refuse_all(
+            find_invalid_groups(
+                fleet, drafts, {"web.default": GroupVerdict(config="", error="cause")}
+            )
+        )

@@ -49,9 +49,11 @@ def build_package(request: BuildPackage) -> str:
         if_changed=request.if_changed,
         image_values=request.image_values,
         received_image=request.received_image,
+        provided_keys=request.provided_keys,
     )
+    reporter = Reporter(is_brief=request.is_brief, refused_faults=request.refused_faults)
     with lock_releases(options.root):
-        return str(build(Path(request.plan), options, Reporter(is_brief=request.is_brief)).ident)
+        return str(build(Path(request.plan), options, reporter).ident)
 
 
 def check_packages(request: CheckPackages) -> list[PackageUpdate]:

@@ -43,13 +43,14 @@ async def wait_for_members(
     request: ConfigChange,
     say: ProgressCallback,
 ) -> ConfigResult:
-    """Add the rollout's status to the result or, without a rollout, the members' reports."""
+    """Add the members' reports to the result, and the status of any rollout."""
     wait_s = request.wait_s
     if not result.changed:  # The command may be a repetition of one that timed out.
         rollout = find_rollout(host, edit.group, result.version, must_be_open=True)
     if rollout is not None:
         rollout_status = await wait_for_config_rollout(host, edit, rollout, wait_s, say)
-        return structs.replace(result, rollout=rollout_status)
+        result = structs.replace(result, rollout=rollout_status)
+        return _add_tally(result, observe_edit(host, edit, result.version)) if wait_s else result
     if wait_s > 0:
         if not host.census.reachable_members(edit.group):
             say(
@@ -62,17 +63,21 @@ async def wait_for_members(
             include_trial(observe) if request.awaits_trial and not is_harmless else observe
         )
         warn_about_unpermitted(host, str(edit.group), say)
-        tally = (await wait_for_change(host, observe_outcome, wait_s, say)).tally
-        return structs.replace(
-            result,
-            hosts=tally.host_count,
-            accepted=len(tally.accepted),
-            rendered=len(tally.rendered),
-            failed=[],  # A failure would have raised an error.
-            superseded=list(tally.superseded),
-            awaited_members=list(tally.pending),
-        )
+        return _add_tally(result, await wait_for_change(host, observe_outcome, wait_s, say))
     return result
+
+
+def _add_tally(result: ConfigResult, outcome: ChangeOutcome) -> ConfigResult:
+    tally = outcome.tally
+    return structs.replace(
+        result,
+        hosts=tally.host_count,
+        accepted=len(tally.accepted),
+        rendered=len(tally.rendered),
+        failed=[],  # A failure would have raised an error.
+        superseded=list(tally.superseded),
+        awaited_members=list(tally.pending),
+    )
 
 
 async def wait_for_stored_config(

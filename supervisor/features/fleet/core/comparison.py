@@ -108,15 +108,25 @@ def is_same_spec(first: str | None, second: str | None) -> bool:
 
 
 def is_same_config(first: str, second: str) -> bool:
-    return first == second or values_equal(read_table(first), read_table(second))
+    """Return whether two configurations have equal values. An unreadable one equals only itself."""
+    if first == second:
+        return True
+    try:
+        return values_equal(_parse_table(first), _parse_table(second))
+    except InputError:
+        return False
 
 
 def read_table(text: str) -> dict[str, Any]:
-    """Parse a configuration. An unreadable one has no keys."""
+    """Return the keys that a stored configuration is known to have, which may not be all."""
     try:
-        return loads(text, thing="the configuration")
+        return _parse_table(text)
     except InputError:
         return {}
+
+
+def _parse_table(text: str) -> dict[str, Any]:
+    return loads(text, thing="the configuration")
 
 
 def _has_declared_values(record: GroupRecord) -> bool:
@@ -147,10 +157,13 @@ def _has_same_owned_values(
 ) -> bool:
     if first.read_error or second.read_error:
         return False
-    return first.text == second.text or values_equal(
-        _select_owned(record, read_table(first.text)),
-        _select_owned(record, read_table(second.text)),
-    )
+    if first.text == second.text:
+        return True
+    try:
+        tables = _parse_table(first.text), _parse_table(second.text)
+    except InputError:
+        return False
+    return values_equal(_select_owned(record, tables[0]), _select_owned(record, tables[1]))
 
 
 def _select_owned(record: GroupRecord, table: Mapping[str, Any]) -> Mapping[str, object]:

@@ -44,7 +44,9 @@ def describe_obstacle(
         case Verdict.SWITCH | Verdict.SET_ASIDE:
             return _describe_work("is switching to other data", problem, f"stead why {service}")
         case Verdict.FETCH:
-            advice = f"fix that, or give the role back to {holders}"
+            is_renamed_here = all(holder.name == hostname for holder in seen.holders)
+            undo = "revert the rename" if is_renamed_here else f"give the role back to {holders}"
+            advice = f"fix that, or {undo}"
             return _describe_work(f"is copying its data from {holders}", problem, advice)
         case Verdict.RESTORE:
             work = "is restoring its newest backup" if seen.known else "is looking for a backup"

@@ -102,3 +102,33 @@ def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatc
         fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
     )
     assert {step.subject for step in finder.run().steps} == {FIRST, SECOND}
+
+
+def plan_with_ignored_files(monkeypatch, built_with, present, **fields):
+    built, now = (
+        Sources(files={}, settings={}, local_files=files, **fields)
+        for files in (built_with, present)
+    )
+    monkeypatch.setattr(sources, "read_sources", lambda *_: now)
+    fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=())
+    state, ring = MagicMock(), MagicMock()
+    build = Build(sources=built.key, release=FIRST, keys=(), local_hash=built.local_hash)
+    state.fleet.declaration = Declaration(builds=(build,))
+    ring.send.return_value = []  # The depot has the release.
+    fleet.origin = "shop"
+    finder = ReleaseFinder(
+        fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
+    )
+    return [step.action for step in finder.run().steps]
+
+
+@pytest.mark.parametrize(("built_with", "actions"), [("old", ["build"]), ("new", [])])
+def test_changed_build_output_is_built_although_git_ignores_it(monkeypatch, built_with, actions):
+    steps = plan_with_ignored_files(monkeypatch, {"app.js": built_with}, {"app.js": "new"})
+    assert steps == actions
+
+
+def test_a_clone_without_the_build_output_does_not_replace_the_release(monkeypatch):
+    with pytest.raises(ConflictError):
+        plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {})
+    assert not plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {}, is_built_in_place=True)

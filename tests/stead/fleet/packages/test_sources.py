@@ -132,6 +132,8 @@ def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone
     write(clone / "app/main.py", "")
     clean = read(clone)
     write(clone / "app/node_modules/left.log", "")
+    write(clone / ".git/info/exclude", ".env\n")
+    write(clone / "app/.env", "KEY=private")  # A build removes it from the package.
     assert not read(clone).local_hash
     write(clone / "app/bundle.log", "first")
     first = read(clone)

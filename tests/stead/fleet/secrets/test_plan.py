@@ -173,13 +173,13 @@ def test_a_token_adds_a_reader_only_in_a_locked_ring(is_locked, obstacles):
     assert list(map(type, result.obstacles)) == obstacles
 
 
-def test_removed_readers_get_one_note_for_all_their_secrets():
+def test_removed_readers_get_one_step_for_all_their_secrets():
     secrets = {WEB: {"password": stored("ac"), "token": stored("ac")}}
     result = plan(write_file(), secrets, before=write_file(web="ac"))
     (removal,) = result.removals
-    (note,) = result.notes
+    (risk,) = result.risks
     assert removal.member_ids == ("c",)
-    assert "login, web.default:token" in note
+    assert "login, web.default:token" in risk.reason
 
 
 @pytest.mark.parametrize("down", ["", "c"])

@@ -1,0 +1,38 @@
+"""Open a shell for the database of a fleet that runs on this machine."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from typing import NoReturn
+
+from hart.runtime.server_login import read_declared_login
+from stead.fleet.cli.routing import use_local_supervisor
+from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ssh.databases import choose_bind
+from stead.hosts.database.access import format_shell_command
+from stead.hosts.database.operations import BoundDatabase
+from supervisor.cli.options import send
+from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.messages.config_view import ShowConfig
+
+
+def run_shell(
+    fleet: FleetFile,
+    service: str | None,
+    kind: str | None,
+    arguments: Sequence[str],
+    *,
+    is_admin: bool,
+) -> NoReturn:
+    """Replace this process with the command that a host runs, which reads its root at its start."""
+    use_local_supervisor(fleet)
+    declaration = send(None, GetFleet()).declaration
+    service, kind, group = choose_bind(declaration, service, kind)
+    target = str(declaration.services[service].parse().service_group)
+    login = read_declared_login(kind, send(None, ShowConfig(target=target, reveal=True)).config)
+    bound = BoundDatabase(group=group, user=login.user, database=login.database)
+    command = format_shell_command(service, kind, bound, is_admin=is_admin)
+    # With -P, Python does not import from the user's directory.
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "stead", *command, *arguments])  # noqa: S606
