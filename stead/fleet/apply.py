@@ -21,7 +21,7 @@ one published declaration. `FORMAT` is the version of its format that this comma
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 
 from msgspec import Struct
@@ -71,7 +71,7 @@ from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
 from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import AwaitFleet, GetFleet, PublishFleet
+from supervisor.features.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -141,8 +141,7 @@ def apply_to_ring(
             status = confirm_fleet(ring, fleet, revision, options.wait_s)
             # A step's subject is a service, or its group.
             changed = {step.subject.partition(".")[0] for step in plan.steps}
-            for line in describe_services(fleet, status.groups, changed):
-                say_wrapped(line)
+            show_summary(fleet, status, changed)
             addresses = list_other_addresses(fleet, changed)
             if site.finish is not None:
                 site.finish()
@@ -187,6 +186,11 @@ def choose_versions(fleet: FleetFile, state: RingState) -> FleetFile:
         if (prediction := predict_release(fleet.plans[name], fleet.origin)) is not None
     }
     return choose_plans(fleet, state, asked_versions)
+
+
+def show_summary(fleet: FleetFile, status: FleetStatus, changed: Collection[str]) -> None:
+    for line in describe_services(fleet, status.groups, changed):
+        say_wrapped(line)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:

@@ -7,7 +7,9 @@ from enum import StrEnum
 
 class Rule(StrEnum):
     NO_LOST_WRITE = "no acknowledged write is lost, unless a restore has announced it"
-    NO_FALSE_SUCCESS = "exit code 0 means that clients get what was requested"
+    NO_FALSE_SUCCESS = (
+        "exit code 0, and a page without problems, mean that clients get what was requested"
+    )
     NO_FALSE_FAILURE = "a valid request succeeds, and the fleet recovers from a fault"
     NO_INTERRUPTION = "a commit fails no write, whether it is good or bad"
     ONE_LEADER = "two database servers are never primaries at the same time"

@@ -69,6 +69,7 @@ def lasting_fault(system, random, host):
     system.check_leaders()
     system.check_status_fails(f"{host} is unreachable")
     others = [other for other in system.hosts if other != host]
+    system.check_displays_fail(others, has_incident=True)
     system.wait("the other hosts serve", lambda: all(map(system.observers.write_to, others)))
     has_commit = random.random() < 1 / 3
     if has_commit:

@@ -1,9 +1,11 @@
 """examples/three-tier on test hosts, with a model of what it should serve.
 
 `head` is the edition of the last commit, and `serving` the last good one that was applied. Every
-check compares one of Stead's exit codes with that model and with what the client gets.
+check compares an exit code, a dashboard or a list of incidents with that model, and with what the
+client gets.
 """
 
+from functools import partial
 from http.client import HTTPException
 from itertools import count
 
@@ -14,11 +16,13 @@ from tests.support.lab.fleet_tutorial import copy_example
 from tests.support.lab.laptop import Exit
 from tests.support.soak import rules
 from tests.support.soak.commits import Edition, build_fleet_file, render_program
+from tests.support.soak.displays import Displays
 from tests.support.soak.observers import PASSWORD, Observers
 from tests.support.soak.rules import Rule, ViolationError, require
 from tests.support.waiting import NOT_READY, until
 
 RECOVERY_S = 420  # The status reports repeated crashes for five minutes.
+DISPLAY_DELAY_S = 30  # The hosts repeat their checks twice in this time.
 CREDENTIALS = {
     "STEAD_SECRET_SHOP_PASSWORD": PASSWORD,
     "STEAD_BACKUP_ACCESS_KEY_ID": "id",
@@ -31,6 +35,7 @@ class System:
         self.laptop, self.lab = laptop, laptop.lab
         self.hosts = self.lab.boot(3)
         self.observers = Observers(self.lab, self.hosts)
+        self.displays = Displays(self.lab)
         self.head = self.serving = Edition()
         self.parent = None  # The edition before the last commit, unless that changed the hosts.
         self.edition_numbers = count(1)
@@ -75,12 +80,12 @@ class System:
         (leader,) = self.wait("a server leads", self.observers.list_primaries)
         return leader
 
-    def wait(self, what, check):
+    def wait(self, what, check, *, within_s=RECOVERY_S, rule=Rule.NO_FALSE_FAILURE):
         errors = (*NOT_READY, HTTPException, psycopg.Error)
         try:
-            return until(what, check, within_s=RECOVERY_S, retry_on=errors, interval_s=1)
+            return until(what, check, within_s=within_s, retry_on=errors, interval_s=1)
         except AssertionError as error:
-            raise ViolationError(Rule.NO_FALSE_FAILURE, error) from None
+            raise ViolationError(rule, error) from None
 
     # --- Checks
 
@@ -102,15 +107,38 @@ class System:
     def check_status_fails(self, reason):
         require(self.run("status") != 0, Rule.NO_FALSE_SUCCESS, f"status hides that {reason}")
 
+    def check_displays_fail(self, hosts, *, has_incident):
+        """Require that these hosts show a fault that the status has just reported."""
+        options = {"within_s": DISPLAY_DELAY_S, "rule": Rule.NO_FALSE_SUCCESS}
+        for host in hosts:
+            self.wait(
+                f"{host} shows it", partial(self.displays.list_page_problems, host), **options
+            )
+            if has_incident:
+                self.wait(
+                    f"{host} lists it", partial(self.displays.list_incidents, host), **options
+                )
+
+    def check_displays_pass(self):
+        def is_clear(host):
+            shown = [*self.displays.list_page_problems(host), *self.displays.list_incidents(host)]
+            assert not shown, shown
+            return True
+
+        for host in self.hosts:
+            self.wait(f"{host} shows no fault", partial(is_clear, host), within_s=DISPLAY_DELAY_S)
+
     def settle(self):
         """Wait for the end of a fault's effects. A status that reports it must be right at once."""
         if self.head == self.serving:
             self.wait("the status is good", self._is_status_good)
             self.check_serving()
+            self.check_displays_pass()
         else:
             self.wait("every host serves", lambda: not self.list_unserved())
             self.wait("the database has all its members", self._has_all_members)
             self.check_status_fails("the last commit is not in force")
+            self.check_displays_fail(self.hosts, has_incident=False)  # The client is served.
 
     def _is_status_good(self):
         # The status asks for this after a failover. The soak test does its own review of the data.
