@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 import click
 
+from stead.fleet.cli.routing import use_local_supervisor
 from stead.fleet.destination import Destination, can_log_in, choose_destination, select_fleet
 from stead.fleet.selector import selector_option
 from stead.fleet.ssh.connections import Connections
@@ -78,7 +79,8 @@ def shell(
     if choose_destination(fleet) is Destination.THIS_MACHINE:
         from stead.fleet.local.databases import run_shell  # Fleets on SSH hosts do not need this.
 
-        return run_shell(fleet, service, server, arguments, is_admin=admin)
+        use_local_supervisor(fleet)
+        run_shell(service, server, arguments, is_admin=admin)
     with connect_database(selector, service, server) as database:
         return access.run_shell(database, arguments, is_admin=admin)
 

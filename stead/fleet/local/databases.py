@@ -1,4 +1,4 @@
-"""Open a shell for the database of a fleet that runs on this machine."""
+"""Open a shell for a database of the fleet on this machine, whose root STEAD_ROOT names."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from hart.runtime.server_login import read_declared_login
-from stead.fleet.cli.routing import use_local_supervisor
-from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ssh.databases import choose_bind
 from stead.hosts.database.access import format_shell_command
 from stead.hosts.database.operations import BoundDatabase
@@ -19,7 +17,6 @@ from supervisor.model.messages.config_view import ShowConfig
 
 
 def run_shell(
-    fleet: FleetFile,
     service: str | None,
     kind: str | None,
     arguments: Sequence[str],
@@ -27,7 +24,6 @@ def run_shell(
     is_admin: bool,
 ) -> NoReturn:
     """Replace this process with the command that a host runs, which reads its root at its start."""
-    use_local_supervisor(fleet)
     declaration = send(None, GetFleet()).declaration
     service, kind, group = choose_bind(declaration, service, kind)
     target = str(declaration.services[service].parse().service_group)

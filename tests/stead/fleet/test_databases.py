@@ -141,9 +141,8 @@ def test_a_client_without_hosts_needs_no_password(fleet):
 @pytest.mark.parametrize("need", ["server_version = 17", 'server_extensions = ["vector"]'])
 def test_another_postgresql_than_a_client_asks_for_must_be_accepted(fleet, need):
     publish_client(fleet, "shop", need)
-    error = json.loads(apply(fleet, build_file(declare("shop")), "--json", code=6).stderr)
-    risks = [step for step in error["data"]["removals"] if step.startswith("accept ")]
-    assert len(risks) == 2  # The other one is about backups.
+    steps = plan(fleet, build_file(declare("shop")))
+    assert steps["accept another PostgreSQL for shop"]["removal"]
 
 
 def test_the_exported_file_applies_without_a_change(fleet):
