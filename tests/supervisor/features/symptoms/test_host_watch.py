@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -99,9 +98,8 @@ def test_oom_kill_is_recognized_by_its_code_or_by_legacy_text(
     tmp_path, monkeypatch, cause, cause_code, is_oom
 ):
     monkeypatch.setattr(host_watch, "check_memory", lambda was_low: "")
-    monkeypatch.setattr(
-        simulated_holder, "Exited", partial(Exited, cause=cause, cause_code=cause_code)
-    )
+    causes = {"cause": cause, "cause_code": cause_code}
+    monkeypatch.setattr(simulated_holder, "Exited", lambda **fields: Exited(**fields | causes))
     install_package(Root(tmp_path), "t/web/1.0/20260101000000", files={"service.toml": ""})
     with simulated(Root(tmp_path), in_ring=True, parts=[HostWatch]) as host:
         host.load("t/web")
