@@ -1,7 +1,8 @@
-"""Send test requests to this host's reverse proxy. The functions block."""
+"""Send test requests to this host's reverse proxy, which blocks, and test other hosts' ports."""
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import http.client
 import socket
@@ -14,6 +15,18 @@ from supervisor.model.reverse_proxy import SiteResponse
 LOOPBACK: Final = "127.0.0.1"
 HTTP_PORT: Final = 80
 HTTPS_PORT: Final = 443
+CONNECT_TIMEOUT_S: Final = 4.0
+
+
+async def try_connection(address: str, port: int) -> OSError | None:
+    """Open and close a TCP connection, and return the error if that fails."""
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            _, writer = await asyncio.open_connection(address, port)
+    except OSError as error:
+        return error
+    writer.close()
+    return None
 
 
 def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:

@@ -32,7 +32,7 @@ OMITTED_KEYS = {
     *("isolate", "private-network", "publish", "aws_role", "config_from", "instances", "run_on"),
     "allow-from",
     # These need a real endpoint, or have their own simulations.
-    "certificates-trust",
+    *("certificates-trust", "check-from-outside"),
     *("load_balancers", "alarms", "error_counter"),
     # The command resolves these before it plans, so no supervisor sees them.
     *("plan", "origin", "builder", "public-packages"),

@@ -1,4 +1,4 @@
-"""Report the declared services that this host cannot load, and problems with their data.
+"""Report the declared services that this host cannot load, problems with data, and closed ports.
 
 Each *symptom* opens an incident once it has lasted.
 
@@ -10,7 +10,9 @@ services of this host's roles, has both in its report.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
+from hart.metafiles import port_number
 from steadlib.errors import InputError
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -19,8 +21,13 @@ from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.symptoms.core.incidents import HOST_PROBLEM_DELAY_S, IncidentKind, Symptom
+from supervisor.features.symptoms.port_watch import PortWatch, WebPort
 from supervisor.features.symptoms.symptom_watch import SymptomSource, build_join_symptom
+from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+
+PEERS_MAX: Final = 2
 
 
 class FleetSymptoms(SymptomSource):
@@ -28,9 +35,35 @@ class FleetSymptoms(SymptomSource):
 
     def __init__(self, host: Host, converger: Converger) -> None:
         self._host, self._converger = host, converger
+        self._port_watch = PortWatch(host.root.sup / "fleet-open-ports")
 
     async def list_symptoms(self) -> list[Symptom]:
-        return [*self._list_unloaded(), *self._list_data_problems()]
+        return [*self._list_unloaded(), *self._list_data_problems(), *await self._check_ports()]
+
+    async def _check_ports(self) -> list[Symptom]:
+        """Test the web ports of the proxies that follow this host's own by ID."""
+        host, own_id = self._host, self._host.sys.member_id
+        declaration, proxy = (
+            host.parts[DataKeeper].read_declaration(),
+            host.services.get(WEB_SERVER),
+        )
+        config = (proxy.run.cfg if proxy is not None else None) or {}
+        if WEB_SERVER not in declaration.services or not declaration.checks_from_outside:
+            return []
+        ids = [member.sys.member_id for member in host.census.serving_members(PROXY_GROUP)]
+        others = sorted(set(ids) - {own_id}, key=lambda member_id: (member_id < own_id, member_id))
+        peers = (
+            host.ring.members.get(bytes.fromhex(member_id)) for member_id in others[:PEERS_MAX]
+        )
+        keys = ("http-port",) if declaration.certificates == "none" else ("https-port", "http-port")
+        ports = [
+            WebPort(PROXY_GROUP, peer, port)
+            for peer in peers
+            if peer is not None and peer.health is MemberHealth.ALIVE
+            for key in keys
+            if (port := port_number(str(config.get(key))))
+        ]
+        return await self._port_watch.check(ports, ids)
 
     def _list_data_problems(self) -> Iterator[Symptom]:
         """Yield the services of this host that lack their data, or a recent backup."""

@@ -85,6 +85,16 @@ def test_a_page_that_begins_to_fail_is_noticed_without_a_command(fleet):
     assert list_incidents(fleet) == [("web.default", "h1", "h2")]
 
 
+def test_the_hosts_notice_a_web_port_that_was_open_and_is_closed(fleet):
+    fleet.wait(20)
+    fleet.closed_ports.add(("h2", 80))
+    fleet.wait(20)
+
+    assert list_unmet(fleet, 12) == [("ports", "web-server.default", "", "h2")]
+    assert list_incidents(fleet) == [("web-server.default", "h2")]
+    apply(fleet, FILE.replace("[fleet]", "[fleet]\ncheck-from-outside = false"), "--yes")
+
+
 def test_the_checks_of_a_working_fleet_publish_nothing_and_request_little(fleet):
     def list_versions():
         records = fleet.hosts[0].internals.records

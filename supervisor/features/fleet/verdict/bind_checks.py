@@ -27,21 +27,10 @@ from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.settings import format_listen_address
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
+from supervisor.service import site_probe
 from supervisor.service.instance import Service
 
-CONNECT_TIMEOUT_S: Final = 4.0
 SERVERS_MAX: Final = 8  # In a larger group, each host tries the members that follow it by ID.
-
-
-async def try_connection(address: str, port: int) -> OSError | None:
-    """Open and close a TCP connection, and return the error if that fails."""
-    try:
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, writer = await asyncio.open_connection(address, port)
-    except OSError as error:
-        return error
-    writer.close()
-    return None
 
 
 class BindChecks:
@@ -96,7 +85,7 @@ class BindChecks:
         key = (address, port, server.instance_id)
         if self._successes.is_recent(key, inf):
             return None
-        error = await try_connection(address, port)
+        error = await site_probe.try_connection(address, port)
         if error is None:
             self._successes.record(key)
             return None

@@ -18,6 +18,7 @@ from supervisor.features.projects.services import list_possible_services
 from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.core.service_problems import (
     CRASHES_TOPIC,
+    PORT_TOPIC,
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
 )
@@ -28,7 +29,6 @@ from supervisor.model.verdict import Level
 
 RETURNED_TOPIC: Final = "returned host"
 ACCESS_TOPIC: Final = "access restriction"
-PORT_TOPIC: Final = "closed port"
 SHORTAGES: Final = {
     IncidentKind.DISK_FULL: CheckKind.DISK,
     IncidentKind.OUT_OF_MEMORY: CheckKind.MEMORY,

@@ -12,6 +12,7 @@ RESPONSES_TOPIC: Final = "responses"
 RELEASE_TOPIC: Final = "release"  # The errors began with the latest update.
 OUTAGE_TOPICS: Final = (RESPONSES_TOPIC, RELEASE_TOPIC)  # Visitors are getting errors.
 TRAFFIC_TOPIC: Final = "traffic"  # The latest update has handled too few requests.
+PORT_TOPIC: Final = "closed port"  # The other hosts can no longer reach a web port.
 CRASHES_TOPIC: Final = "crashes"
 CRASH_PERIOD_S: Final = 300.0
 REPEATED_CRASHES: Final = 2  # A single crash is a restart like any other.

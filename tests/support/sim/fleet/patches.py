@@ -30,7 +30,7 @@ from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
 from supervisor.features.fleet import rebooter
 from supervisor.features.fleet.data import observer
-from supervisor.features.fleet.verdict import bind_checks, listeners
+from supervisor.features.fleet.verdict import listeners
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.gossip.keys import identity
@@ -38,6 +38,7 @@ from supervisor.gossip.presets import PRESETS
 from supervisor.holder.client.connection import HolderClient
 from supervisor.ring import own_address
 from supervisor.ring.addresses import Network
+from supervisor.service import site_probe
 from supervisor.service.depot.depot_access import Depots
 from tests.support.sim.fleet import aws
 from tests.support.sim.fleet.caches import cache_repeated_work
@@ -161,7 +162,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "run_command": run_system_command,
         },
         listeners: {"read_listeners": dict},
-        bind_checks: {"try_connection": try_connection},
+        site_probe: {"try_connection": try_connection},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},

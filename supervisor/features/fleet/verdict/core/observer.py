@@ -31,7 +31,7 @@ from supervisor.features.symptoms.core.incidents import (
     build_member_symptom,
     is_broken,
 )
-from supervisor.features.symptoms.core.service_problems import OUTAGE_TOPICS
+from supervisor.features.symptoms.core.service_problems import OUTAGE_TOPICS, PORT_TOPIC
 from supervisor.model.verdict import Level, ServiceVerdict, judge_member
 
 # What a difference from the declaration means. Any other kind is drift.
@@ -338,6 +338,8 @@ class Observer:
                 return replace(observation, kind=ProblemKind.NOTICE)  # The hosts are still trying.
             case IncidentKind.DEGRADED if symptom.topic in OUTAGE_TOPICS:
                 return replace(observation, need=Need.SERVICE)
+            case IncidentKind.DEGRADED if symptom.topic == PORT_TOPIC:
+                return replace(observation, need=Need.PORTS)
             case IncidentKind.DEGRADED:
                 return replace(observation, kind=ProblemKind.DEGRADED)
             case _:
