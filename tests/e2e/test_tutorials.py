@@ -3,6 +3,7 @@
 The `sh` blocks of a page run in order in one shell. The `text` blocks are the expected output.
 """
 
+import os
 import socket
 from pathlib import Path
 
@@ -21,6 +22,8 @@ from tests.support.tutorials import (
 TUTORIALS = sorted(
     {*(PROJECT / "docs" / "tutorials").glob("*.md")} - {FLEET_TUTORIAL, OWN_HOSTS_TUTORIAL}
 )
+# That tutorial shows what Stead says about an unedited plan and about Habitat's order of commands.
+HABITAT_WARNINGS = ("is not quoted for the shell", "python3 (for hooks/run)", "has no services yet")
 
 
 def test_output_comparison_reports_missing_lines() -> None:
@@ -78,3 +81,9 @@ stead sup term && kill %1
 def test_tutorial_prints_the_documented_output(page: Path, tmp_path: Path) -> None:
     """The tutorial runs in an empty directory, which is also the home directory."""
     run_tutorial(page, tmp_path, timeout_s=300)
+    expected = [*HABITAT_WARNINGS] if page.stem == "from-habitat" else []
+    if os.geteuid() == 0:  # A reader follows the tutorial with an ordinary account.
+        expected.append("runs as root")
+    output = (tmp_path / "shown").read_text().splitlines()
+    warnings = [line for line in output if line.startswith("warning:")]
+    assert [line for line in warnings if not any(text in line for text in expected)] == []

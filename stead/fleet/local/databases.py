@@ -13,6 +13,7 @@ from stead.hosts.database.access import format_shell_command
 from stead.hosts.database.operations import BoundDatabase
 from supervisor.cli.options import send
 from supervisor.features.fleet.messages import GetFleet
+from supervisor.model.backups.tasks import ROOT_VARIABLE
 from supervisor.model.messages.config_view import ShowConfig
 
 
@@ -30,5 +31,6 @@ def run_shell(
     login = read_declared_login(kind, send(None, ShowConfig(target=target, reveal=True)).config)
     bound = BoundDatabase(group=group, user=login.user, database=login.database)
     command = format_shell_command(service, kind, bound, is_admin=is_admin)
+    os.environ[ROOT_VARIABLE] = os.environ["STEAD_ROOT"]
     # With -P, Python does not import from the user's directory.
     os.execv(sys.executable, [sys.executable, "-P", "-m", "stead", *command, *arguments])  # noqa: S606

@@ -26,6 +26,7 @@ from tests.support.lab.fleet_tutorial import (
     STAGING,
     START,
     WORKFLOW,
+    confirming,
     copy_example,
     follow,
     list_hosts,
@@ -130,7 +131,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
     assert lab.run(first, "test -e /hab").returncode == 1
 
     began_at = time.monotonic()
-    follow(ann, APPLY + ORDER, lab.address(first))
+    follow(ann, confirming(APPLY) + ORDER, lab.address(first))
     print(f"served after {time.monotonic() - began_at:.0f} s at a load of {os.getloadavg()[0]:.1f}")
     follow(ann, INSPECT, second)
     assert not subprocess.check_output(["git", "status", "--porcelain"], cwd=ann.folder)
@@ -140,7 +141,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
 
     (staging,) = lab.boot(1)
     ann.commit("fleet.toml", "deploy@test.example.org", staging)
-    follow(ann, STAGING + ORDER, lab.address(staging))
+    follow(ann, confirming(STAGING) + ORDER, lab.address(staging))
 
     bob = ann.clone("bob")
     added, replacement = lab.boot(2)
@@ -191,7 +192,7 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
         interrupted.terminate()
         interrupted.communicate()
     assert interrupted.returncode
-    follow(ann, UPLOAD + ORDER, lab.address(second))
+    follow(ann, confirming(UPLOAD) + ORDER, lab.address(second))
 
     ci = ann.clone("ci")
     ci.env["SIGNING_KEY"] = next(ann.home.glob(".stead/cache/keys/*.sig.key")).read_text()
@@ -215,7 +216,7 @@ def test_ci_releases_and_a_backup_restores_the_fleet_on_new_hosts(lab, ann, tmp_
     ann.commit("fleet.toml", "repository =", f"{RESTORE_LINE}repository =")
     ann.run("apply", "--wait=0", code=Exit.CONFLICT)  # A new ring needs confirmation.
     ann.run("apply", "--wait=0", "--yes")
-    follow(ann, UPLOAD)
+    follow(ann, confirming(UPLOAD))
     assert_has_first_order(ann, fourth)
 
 

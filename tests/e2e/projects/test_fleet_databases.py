@@ -115,7 +115,7 @@ def test_each_service_reaches_its_own_database_on_the_leader(lab, ann):
         (ann.folder / name).write_text(text)
     ann.git("init", "--quiet")
     ann.commit()
-    ann.run("apply")
+    ann.run("apply", "--yes")  # The fleet has only local backups.
 
     ann.run("database", "shell", code=UsageError.exit_code)
     query(ann, "web", "CREATE TABLE orders AS SELECT 1 AS id")

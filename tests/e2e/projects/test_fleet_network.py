@@ -54,7 +54,7 @@ def test_a_fleet_encrypts_from_the_start_and_moves_its_traffic_without_failed_re
     copy_example(ann)
     first, second, third = hosts = lab.boot(3)
     list_hosts(ann, {first: ROLES, second: ROLES})
-    ann.run("apply")
+    ann.run("apply", "--yes")  # The example has only local backups.
     follow(ann, ORDER, lab.address(first))
     assert count_starts(lab, first, "api") == 1
     await_replication(lab, [first, second], list_tunnel_addresses(lab, first, second))

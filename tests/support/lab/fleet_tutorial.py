@@ -25,6 +25,11 @@ PSQL = (
 )
 
 
+def confirming(commands):
+    """Return commands that accept what a user at a terminal would, such as local backups."""
+    return commands.replace("stead apply", "stead apply --yes")
+
+
 def follow(laptop, commands, host=""):
     """Run a block of the manual, with `host` for the host that it names and without `pkg build`.
 
