@@ -6,7 +6,7 @@ from stead.fleet.ring import Ring
 from steadlib.errors import UnavailableError
 from supervisor.base.control.progress import FleetEvent, GroupState, get_event
 from supervisor.cli.rollout_progress import RolloutDisplay
-from supervisor.features.fleet.messages import GetFleetStatus
+from supervisor.features.fleet.messages import CheckFleetStatus
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import CRASHES
@@ -81,16 +81,16 @@ def test_the_summary_has_the_changed_services_and_the_open_ports(fleet):
     assert "t/db/1" not in summary
 
 
-def test_a_confirmed_change_succeeds_without_its_summary(fleet, monkeypatch):
+def test_a_change_whose_verdict_is_lost_is_no_success(fleet, monkeypatch):
     send = Ring.send
 
     def lose_status(ring, request, **options):
-        if isinstance(request, GetFleetStatus):
+        if isinstance(request, CheckFleetStatus):
             raise UnavailableError("h1", "the connection was lost")
         return send(ring, request, **options)
 
     monkeypatch.setattr(Ring, "send", lose_status)
-    assert "the connection was lost" in apply(fleet, build_file(declare("web")), code=0).stderr
+    assert "the connection was lost" in apply(fleet, build_file(declare("web")), code=7).stderr
 
 
 def test_hosts_with_the_same_name_are_counted_separately(fleet, events):

@@ -23,11 +23,11 @@ def build_row(service: Service) -> ServiceRow:
 
 
 def is_up(service: Service | None) -> bool:
-    """Return whether a service serves, or is a job that has been prepared."""
+    """Return whether a service serves, or is a job, which runs only at times."""
     if service is None:
         return False
     if service.spec.is_job:
-        return service.run.prepared is not None
+        return True
     member = service.published.last_member
     return member is not None and member.serving
 
