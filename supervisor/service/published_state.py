@@ -55,7 +55,7 @@ class PublishedState:
         self._is_withdrawn = False
         self._accepted_term = 0
         self._lacks_data = False
-        self._was_serving = False  # The service's record has this fact only after a trial period.
+        self.was_serving = False  # The service's record has this fact only after a trial period.
 
     def attribute_to(self, new_rollout_id: str) -> None:
         """Attribute later state changes to the given rollout ID, or to none if it is empty."""
@@ -98,7 +98,7 @@ class PublishedState:
         service, machine, run = self._service, self._service.machine, self._service.run
         if machine.serving:
             run.record_startup_time(machine.up_since)
-            self._was_serving = True
+            self.was_serving = True
         self._track_restart()
         self._track_term()
         self._track_data()
@@ -185,7 +185,7 @@ class PublishedState:
             is_inactive=True,
             awaits_data=service.preparation.awaits_data,
             lacks_data=self._lacks_data,
-            served_earlier=self._was_serving or service.has_served,
+            served_earlier=self.was_serving or service.has_served,
         )
 
     def _has_tunnel_address(self, run: ServiceRun) -> bool:
@@ -261,7 +261,7 @@ class PublishedState:
             turn=service.turn.report,
             awaits_data=service.preparation.awaits_data,
             lacks_data=self._lacks_data,
-            served_earlier=(self._was_serving or service.has_served) and not is_serving,
+            served_earlier=(self.was_serving or service.has_served) and not is_serving,
             awaits_balancer=service.serving and bool(service.registration.wait_reason),
             accepted_term=self._accepted_term if service.spec.topology is Topology.LEADER else None,
         )

@@ -733,7 +733,12 @@ class LocalMember:
 
 
 def _has_recovered(service: Service, now: float) -> bool:
-    """Return whether a service has served for a health-check period since its last crash."""
+    """Return whether a service has served for a health-check period since its last crash.
+
+    One that has served without any crash counts at once, even if it now waits for a bind.
+    """
+    if service.published.was_serving and not service.machine.consecutive_failures:
+        return True
     ready_s = now - service.machine.state_since
     return service.serving and ready_s >= service.spec.policy.min_healthy_s
 
