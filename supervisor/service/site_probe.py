@@ -1,7 +1,8 @@
-"""Send test requests to this host's reverse proxy. The functions block."""
+"""Send test requests to this host's reverse proxy, which blocks, and test other hosts' ports."""
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import http.client
 import socket
@@ -14,6 +15,18 @@ from supervisor.model.reverse_proxy import SiteResponse
 LOOPBACK: Final = "127.0.0.1"
 HTTP_PORT: Final = 80
 HTTPS_PORT: Final = 443
+CONNECT_TIMEOUT_S: Final = 4.0
+
+
+async def try_connection(address: str, port: int) -> OSError | None:
+    """Open and close a TCP connection, and return the error if that fails."""
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            _, writer = await asyncio.open_connection(address, port)
+    except OSError as error:
+        return error
+    writer.close()
+    return None
 
 
 def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
@@ -24,6 +37,10 @@ def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
     return context.wrap_socket(connection, server_hostname=domain)
 
 
+def get_fingerprint(stream: ssl.SSLSocket) -> str:
+    return hashlib.sha256(stream.getpeercert(binary_form=True) or b"").hexdigest()
+
+
 def read_served_fingerprint(domain: str, timeout_s: float, port: int = HTTPS_PORT) -> str:
     """Return the SHA-256 of the proxy's certificate for a domain, or "" if it presents none."""
     try:
@@ -31,7 +48,7 @@ def read_served_fingerprint(domain: str, timeout_s: float, port: int = HTTPS_POR
             socket.create_connection((LOOPBACK, port), timeout_s) as connection,
             start_tls(connection, domain) as stream,
         ):
-            return hashlib.sha256(stream.getpeercert(binary_form=True) or b"").hexdigest()
+            return get_fingerprint(stream)
     except OSError:
         return ""
 

@@ -13,7 +13,7 @@ All hosts detect the same events, but only one sends them. To agree on that host
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from steadlib.cli.duration import format_duration
 from steadlib.compat import legacy_text
 from steadlib.errors import InputError, SteadError, with_next
+from steadlib.http.loopback import is_loopback
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
 from steadlib.recovery import Recovery, classify_error
 from steadlib.wire import decode_map
@@ -55,6 +56,7 @@ from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
 from supervisor.features.symptoms.core.incidents import Incident, IncidentKind, update_incidents
+from supervisor.features.symptoms.review import review_symptoms
 from supervisor.features.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.fact_view import read_host_fact
@@ -100,9 +102,13 @@ class Notifier(HostPart):
         send: Send,
         *,
         is_new: bool = False,
+        parts: Iterable[HostPart] = (),
     ) -> None:
-        """Set up the notifier. If `is_new` is true, ongoing incidents are announced too."""
-        self._is_new = is_new
+        """Set up the notifier. If `is_new` is true, ongoing incidents are announced too.
+
+        Some of the host's other `parts` review the symptoms.
+        """
+        self._is_new, self._parts = is_new, parts
         self._host = host
         self._rollouts = observed
         self._destination = target
@@ -175,6 +181,7 @@ class Notifier(HostPart):
         symptoms, unrecovered_keys = collect_all_symptoms(
             self._host, self._rollouts, rollout_statuses
         )
+        symptoms = review_symptoms(self._parts, symptoms)
         if symptoms:
             symptoms = link_causes(symptoms, (await view_projects(self._host)).values())
         self._incidents = update_incidents(self._incidents, symptoms, unrecovered_keys, now)
@@ -291,12 +298,12 @@ class Notifier(HostPart):
         )
 
     def _get_gateway_url(self) -> str:
-        """Return the base URL of this host's HTTP gateway, or "" if it has none."""
+        """Return the base URL of this host's HTTP gateway, or "" if other machines have none."""
         sys = self._host.sys
-        if not sys.http_gateway_port:
+        address = sys.ip if sys.http_gateway_ip in WILDCARD_ADDRESSES else sys.http_gateway_ip
+        if not sys.http_gateway_port or is_loopback(address):
             return ""
         scheme = "https" if self._host.settings.http.key else "http"
-        address = sys.ip if sys.http_gateway_ip in WILDCARD_ADDRESSES else sys.http_gateway_ip
         return f"{scheme}://{format_listen_address((address, sys.http_gateway_port))}"
 
     def _collect_expiry_times(self) -> tuple[dict[str, float], dict[str, str]]:

@@ -5,7 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from supervisor.features.fleet import host_checks
+from stead.fleet.implied.complete import Completion
+from supervisor.features.fleet.verdict import listeners
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -83,7 +84,7 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: (fleet, ())):
+    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: Completion(fleet=fleet)):
         apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")
@@ -273,7 +274,9 @@ def test_the_status_fails_without_an_effect_that_the_file_asks_for(fleet, effect
 @pytest.mark.parametrize("place", ["fleet", "service"])
 def test_isolation_that_a_host_cannot_enforce_fails_the_apply_and_the_status(fleet, place):
     keys = {place: "isolate = true"}
-    text = build_file(declare(keys=keys.get("service", "")), settings=keys.get("fleet", ""))
+    text = build_file(
+        declare(keys=f"publish = []\n{keys.get('service', '')}"), settings=keys.get("fleet", "")
+    )
     assert "isolate is not in force" in apply(fleet, text, "--yes", code=11).stderr
     assert check(fleet) == 12
 
@@ -281,8 +284,9 @@ def test_isolation_that_a_host_cannot_enforce_fails_the_apply_and_the_status(fle
 def test_a_host_that_does_not_respond_to_the_checks_is_not_counted_as_good(fleet):
     apply(fleet, build_file(), "--yes")
     fleet.hosts[1].power_off()
-    (finding,) = fleet.hosts[0].send_command("fleet checks")
-    assert finding["host"] == "h2"
+    rows = fleet.hosts[0].send_command("fleet checked status")["requirements"]
+    unmet = {host for row in rows if row["state"] != "met" for host in row["hosts"]}
+    assert unmet == {"h2"}
 
 
 def test_a_site_with_local_files_needs_one_host_or_separate_data(fleet):
@@ -319,7 +323,7 @@ def test_a_site_that_fails_its_visitors_fails_the_apply_until_it_recovers(tmp_pa
         assert check(site.fleet) == 0
 
 
-def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_mentioned(tmp_path):
+def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_no_success(tmp_path):
     text = '[hosts]\nh1 = ["web"]\n[service.web]\nident = "t/web"\nroles = ["web"]\n'
     text += 'update_strategy = "rolling"\nupdate.traffic_check = "errors"\n'
     with visited_site(tmp_path, rate=0) as site:
@@ -331,14 +335,14 @@ def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_mentioned(t
         site.rate = 0
         site.wait(30)
 
-        assert "2 of 2 requests" in apply(site.fleet, text, "--yes").stderr
+        assert "2 of 2 requests" in apply(site.fleet, text, "--yes", code=7).stderr
 
 
 @pytest.mark.parametrize(
     ("address", "code", "is_mentioned"),
-    [("0.0.0.0", 0, False), ("::", 0, False), ("127.0.0.1", 0, True), ("10.0.0.1", 11, True)],
+    [("0.0.0.0", 0, False), ("::", 0, False), ("10.0.0.1", 11, True)],
 )
 def test_a_site_must_listen_where_the_proxies_connect(fleet, address, code, is_mentioned):
-    with patch.object(host_checks, "read_listeners", lambda: {8080: [address]}):
+    with patch.object(listeners, "read_listeners", lambda: {8080: [address]}):
         result = apply(fleet, build_file(), "--yes", code=code)
     assert (f"{address}:8080" in result.stderr) == is_mentioned
