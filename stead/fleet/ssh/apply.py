@@ -90,7 +90,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             depot_authority=setup.depot.authority if setup.depot else "",
             depot_host=setup.depot_host if has_chosen_depot else "",
             steps=tuple(steps),
-            failures=tuple(connections.failures.values()),
+            failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
         )
         host_steps: list[HostSteps] = [SshNetwork(setup, member_ids)]
         if options.expels_hosts:

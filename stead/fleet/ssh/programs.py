@@ -21,8 +21,8 @@ from stead.hosts.bundles.sources import Sources
 from stead.hosts.host import HostConnection
 from stead.hosts.program_services import TUNNEL_PACKAGE, build_load, find_newest
 from stead.hosts.ssh import Ssh
-from steadlib.cli.console import say, warn
-from steadlib.errors import SteadError, UnavailableError, with_next
+from steadlib.cli.console import say
+from steadlib.errors import SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.model.messages.deploy import StartRollout
 from supervisor.model.messages.service import LoadOptions
@@ -54,6 +54,7 @@ class HostPrograms:
         self, connections: Connections, surveys: Mapping[str, HostSurvey], sources: Sources
     ) -> None:
         self.needs = Needs()
+        self.failed_upgrades: list[SteadError] = []
         self._connections, self._surveys, self._sources = connections, surveys, sources
         self._state: RingState | None = None
         self._programs = Programs({}, sources, ())
@@ -108,7 +109,7 @@ class HostPrograms:
         return self._programs.install(self.needs.programs, run_each)
 
     def upgrade_services(self) -> None:
-        """Switch to the newest installed releases. A failure does not stop the command."""
+        """Switch to the newest installed releases. A failure fails the command only at its end."""
         for group in self.needs.groups:
             try:
                 if group.program == PROXY:
@@ -116,7 +117,9 @@ class HostPrograms:
                 else:
                     self._upgrade_tunnels(group)
             except SteadError as error:
-                warn(f"{TITLES[group.program]} is not upgraded: {with_next(error)}")
+                cause = f"is not upgraded: {error}"
+                failure = UnavailableError(TITLES[group.program], cause, next=error.next)
+                self.failed_upgrades.append(failure)
 
     def _require_firewalls(self) -> None:
         """Stop the whole command, because a host that is left out still follows the revision."""

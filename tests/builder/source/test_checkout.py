@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from builder.build import build
+from builder.execution.faults import Fault
+from builder.execution.reporter import Reporter
 from builder.plan.source import FolderSource
 from builder.source.folder import (
     WHOLE_DIRECTORY,
@@ -16,7 +19,7 @@ from builder.source.folder import (
     select_files,
 )
 from stead.hosts.plan_files import list_source_files
-from steadlib.errors import NotFoundError
+from steadlib.errors import BuildError, NotFoundError
 from tests.support.builder.workshop import Workshop
 
 pytestmark = pytest.mark.slow
@@ -164,3 +167,12 @@ def test_accidentally_committed_nested_repository_gets_a_specific_fix(
     # Run the Git command that the error's suggestion quotes in backticks.
     git(clone, *caught.value.next.partition("`git ")[2].partition("`")[0].split())
     assert clone / "index.html" in select_files(WHOLE_DIRECTORY, clone).files
+
+
+def test_a_build_for_a_fleet_refuses_lfs_pointers(workshop: Workshop, tmp_path: Path) -> None:
+    files = {"plan.toml": PLAN.format(source='folder = "."'), "logo.png": POINTER}
+    site = create_repository(tmp_path / "pointers", files)
+    with pytest.raises(BuildError) as caught:
+        build(site, workshop.options, Reporter(refused_faults=list(Fault)))
+    assert caught.value.data["fault"] == Fault.MISSING_FILES
+    build(site, workshop.options, Reporter(refused_faults=[Fault.PRIVATE_FILES]))

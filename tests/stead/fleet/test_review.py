@@ -12,7 +12,7 @@ from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.plan_source import list_shipped_plans
 from stead.fleet.review import review_file
 from stead.fleet.ring import RingState
-from steadlib.errors import ConfigError, LimitError, SteadError
+from steadlib.errors import ConfigError, LimitError, PlanError, SteadError
 from supervisor.features.fleet.core.comparison import is_same_config
 from supervisor.features.fleet.core.needs import PackageNeeds
 from tests.support.errors import raises_error
@@ -204,3 +204,9 @@ def test_a_fleet_file_past_its_limit_is_not_parsed(tmp_path, monkeypatch):
 )
 def test_an_unreadable_configuration_is_not_an_empty_one(text):
     assert not is_same_config(text, "")
+
+
+def test_a_source_above_the_plan_gets_the_advice_for_a_monorepo(parse, tmp_path):
+    (tmp_path / "shop/plan.toml").write_text(PLAN + '[[source]]\nfolder = "../shared"\n')
+    with pytest.raises(PlanError, match="habitat/NAME"):
+        review_file(parse(BASE + OPEN), EMPTY, SETUP)
