@@ -23,7 +23,7 @@ from benchmarks.report.figure import record
 from tests.support import debian, release_builds
 from tests.support.lab.lab import PACKAGES, create_lab, find_skip_reason
 from tests.support.lab.laptop import Laptop
-from tests.support.lab.small_fleet import create_repository, format_hosts
+from tests.support.lab.small_fleet import add_site, create_repository, format_hosts
 
 HOST_COUNT = 3
 HEALTH_CHECK_PERIOD_S = 1.0  # The fleet file's `min_healthy_time`.
@@ -74,9 +74,7 @@ def measure(laptop: Laptop, count: int, large_host_count: int) -> None:
     laptop.run("apply")
     time.sleep(SETTLE_S)
     timer = Timer(laptop, hosts[0], count)
-    small_s = timer.compare(
-        "Unchanged `stead apply`", lambda: timer.time_program(STEAD, "apply"), 8
-    )
+    timer.compare("Unchanged `stead apply`", lambda: timer.time_program(STEAD, "apply"), 8)
     timer.compare("`stead fleet status`", lambda: timer.time_program(STEAD, "fleet", "status"), 5)
     timer.compare(
         "`stead apply` for one setting",
@@ -88,11 +86,18 @@ def measure(laptop: Laptop, count: int, large_host_count: int) -> None:
         lambda: timer.time_edit("web/src/word", r".+", "word%d"),
         45,
     )
+    add_site(laptop, *hosts)
+    laptop.run("apply", "--yes")
+    time.sleep(SETTLE_S)
+    small_s = timer.compare(
+        "Unchanged `stead apply` with a site", lambda: timer.time_program(STEAD, "apply"), 10
+    )
+    timer.compare("`stead status` with a site", lambda: timer.time_program(STEAD, "status"), 8)
     if large_host_count <= HOST_COUNT:
         return
     added = format_hosts(*laptop.lab.boot(large_host_count - HOST_COUNT))
     laptop.commit("fleet.toml", "[service.web]", f"{added}[service.web]")
-    laptop.run("apply")
+    laptop.run("apply", "--yes")
     time.sleep(SETTLE_S)
     label = f"Unchanged `stead apply` on {large_host_count} hosts"
     large_s = timer.compare(label, lambda: timer.time_program(STEAD, "apply"), None)

@@ -11,6 +11,7 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
     FleetSymptoms    reports lasting problems as incidents
     ReaderFollower   changes the hosts that can decrypt each secret
     Checker          tests the requirements that only this host can test
+    DepotCheck       tests whether the depot has the running releases
     VerdictReviewer  lets incidents and alerts follow the verdict
     Rebooter         reboots the host for patches during the file's window
 """
@@ -36,6 +37,7 @@ from supervisor.features.fleet.replacements import DeclaredReplacements
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
 from supervisor.features.fleet.verdict.checker import Checker
+from supervisor.features.fleet.verdict.depot_checks import DepotCheck
 from supervisor.features.fleet.verdict.reviewer import VerdictReviewer
 
 
@@ -59,6 +61,7 @@ class Hooks(FeatureHooks):
         yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
         yield Checker(host, converger)
+        yield DepotCheck()
         yield VerdictReviewer(host)
         yield Rebooter(host, converger.memory)
 

@@ -338,7 +338,7 @@ def test_instances_become_electors_and_replace_each_other(fleet, operators):
     scale_to_zero(fleet)
     hosts = [launch(fleet, "db", operators) for _ in range(3)]
     fleet.wait(60)
-    apply(fleet, LEADER)
+    assert "web.default: no host" in apply(fleet, LEADER, code=7).stderr
     assert list_electors(await_in_service(hosts[0], "db")) == list_ids(hosts)
 
 

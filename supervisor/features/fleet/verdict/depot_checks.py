@@ -6,14 +6,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from math import inf
 from typing import Final
 
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.base.part import HostPart
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.planning_messages import CheckDepot
@@ -46,7 +49,27 @@ async def check_depot(host: Host, request: CheckDepot, _: ProgressCallback) -> l
     return list(map(str, missing))
 
 
-async def examine_depot(view: FleetView) -> DepotState:
+class DepotCheck(HostPart):
+    """The test of the depot. Open pages ask every few seconds, and share its recent result."""
+
+    name = "depot check"
+
+    def __init__(self) -> None:
+        self._subject: tuple[str, Mapping[str, Ident]] = ("", {})
+        self._state, self._checked_at = DepotState(), -inf
+        self._lock = asyncio.Lock()
+
+    async def examine(self, view: FleetView, *, age_max_s: float) -> DepotState:
+        subject = (view.declaration.depot_url, _list_releases(view))
+        async with self._lock:
+            if subject != self._subject or clock.now() - self._checked_at >= age_max_s:
+                self._state = await _ask_depot(view, subject[1])
+                self._subject, self._checked_at = subject, clock.now()
+            return self._state
+
+
+def _list_releases(view: FleetView) -> dict[str, Ident]:
+    """Return the release that each group needs from the fleet's depot."""
     declaration, releases = view.declaration, {}
     for service in declaration.services.values():
         spec = service.parse()
@@ -54,15 +77,20 @@ async def examine_depot(view: FleetView) -> DepotState:
         is_from_depot = spec.url is None and not is_bundled(spec.ident)
         if declaration.depot_url and is_from_depot and release is not None:
             releases[str(spec.service_group)] = release
+    return releases
+
+
+async def _ask_depot(view: FleetView, releases: Mapping[str, Ident]) -> DepotState:
     if not releases:
         return DepotState()
+    declaration = view.declaration
     depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
     try:
         async with asyncio.timeout(STATUS_TIMEOUT_S):
             missing = await list_missing(depots, list(dict.fromkeys(releases.values())))
+    except UnavailableError, TimeoutError:
+        return DepotState(is_lost=True)
     except (SteadError, OSError) as error:
-        if isinstance(error, UnavailableError | TimeoutError):
-            return DepotState(is_lost=True)
         return DepotState(error=str(error))
     return DepotState(
         missing={group: str(item) for group, item in releases.items() if item in missing}

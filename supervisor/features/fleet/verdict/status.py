@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
+from steadlib.limits import HOST_WATCH_S
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.features.fleet.verdict.checker import Checker
@@ -16,7 +18,7 @@ from supervisor.features.fleet.verdict.core.evidence import CheckReport
 from supervisor.features.fleet.verdict.core.group_status import build_table
 from supervisor.features.fleet.verdict.core.judgement import judge
 from supervisor.features.fleet.verdict.core.problems import CHANGING, is_unmet, may_pass
-from supervisor.features.fleet.verdict.depot_checks import examine_depot
+from supervisor.features.fleet.verdict.depot_checks import DepotCheck
 from supervisor.features.fleet.verdict.entrances import list_entrances
 from supervisor.features.fleet.verdict.gathering import gather_evidence
 from supervisor.features.symptoms.ring_symptoms import list_symptoms
@@ -30,8 +32,9 @@ PATIENCE_S: Final = 30.0
 async def build_status(
     view: FleetView, new_reports: Mapping[str, CheckReport] | None = None
 ) -> FleetStatus:
-    host, census = view.host, view.host.census
-    depot = await examine_depot(view)
+    """Return the status. Only one with `new_reports` has entrances, and a new test of the depot."""
+    host, census, is_checked = view.host, view.host.census, new_reports is not None
+    depot = await host.parts[DepotCheck].examine(view, age_max_s=0 if is_checked else HOST_WATCH_S)
     evidence = gather_evidence(view, list_symptoms(host), new_reports=new_reports, depot=depot)
     verdict = judge(evidence)
     groups, other_drift = build_table(evidence, verdict)
@@ -46,7 +49,7 @@ async def build_status(
         data=list(evidence.data),
         requirements=verdict.list_rows(),
         problems=verdict.list_problems(),
-        entrances=list_entrances(view, verdict),
+        entrances=list_entrances(view, verdict) if is_checked else Entrances(),
     )
 
 
