@@ -169,7 +169,8 @@ def test_accidentally_committed_nested_repository_gets_a_specific_fix(
     assert clone / "index.html" in select_files(WHOLE_DIRECTORY, clone).files
 
 
-def test_a_build_for_a_fleet_refuses_lfs_pointers(workshop: Workshop, tmp_path: Path) -> None:
+def test_a_build_for_a_fleet_refuses_lfs_pointers(tmp_path: Path) -> None:
+    workshop = Workshop(tmp_path)
     files = {"plan.toml": PLAN.format(source='folder = "."'), "logo.png": POINTER}
     site = create_repository(tmp_path / "pointers", files)
     with pytest.raises(BuildError) as caught:

@@ -112,7 +112,8 @@ def test_a_repeated_command_finishes_a_removal_in_a_locked_ring(people, fleet):
     apply(fleet, FILE + ON_BOTH, "--yes")
     apply(fleet, FILE + ON_H1, "--yes", "--wait=0")
     fleet.wait(60)
-    assert list(plan(fleet, FILE + ON_H1)) == [f"remove readers of {GROUP}"]
+    steps = plan(fleet, FILE + ON_H1)
+    assert list(steps) == [f"remove readers of {GROUP}", "accept known secrets"]
     apply(fleet, FILE + ON_H1, "--yes")
     assert list_readers(fleet.hosts[0]) == ["h1"]
 

@@ -46,7 +46,7 @@ def test_a_differing_copy_is_drift_until_a_rotation(people, fleet, is_locked):
     apply(fleet, FILE, "--dry-run")
 
 
-def test_a_supplied_value_that_differs_from_the_stored_one_is_reported(fleet, environ):
+def test_a_supplied_value_that_differs_from_the_stored_one_is_refused(fleet, environ):
     environ["STEAD_SECRET_SHARED"] = "ENC[AES256_GCM,data:AA==,iv:AA==,tag:AA==,type:str]"
     refuse(fleet, FILE, 2, "--yes")
     environ["STEAD_SECRET_SHARED"] = "first\n"
@@ -55,7 +55,7 @@ def test_a_supplied_value_that_differs_from_the_stored_one_is_reported(fleet, en
 
     environ["STEAD_SECRET_SHARED"] = "second"
 
-    assert "--rotate shared" in apply(fleet, FILE, "--yes").stderr
+    assert "--rotate shared" in refuse(fleet, FILE, 6, "--yes").stderr
     assert get_password(fleet) == "first"
 
 

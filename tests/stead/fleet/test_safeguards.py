@@ -155,14 +155,13 @@ def test_a_service_without_a_host_is_drift(fleet):
     assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
 
 
-@pytest.mark.parametrize(("config", "count"), [("", 1), ('bind = "0.0.0.0"', 0)])
-def test_a_bind_to_another_hosts_loopback_address_gets_a_warning(fleet, config, count):
+@pytest.mark.parametrize(("config", "code"), [("", 3), ('bind = "0.0.0.0"', 12)])
+def test_a_bind_to_another_hosts_loopback_address_is_refused(fleet, config, code):
     fleet.publish("t/db/2", {"default.toml": f'bind = "127.0.0.1"\n{DEFAULTS}'})
     text = SERVICE.replace("h2 = []", 'h2 = ["db"]') + 'binds = ["db:db.default"]\n'
     text += '[service.db]\nident = "t/db"\nroles = ["db"]\n'
     text += f'[config."db.default"]\n{config}\n'
-    notes = json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["notes"]
-    assert sum("127.0.0.1" in note for note in notes) == count
+    apply(fleet, text, "--dry-run", code=code)
 
 
 def test_a_removed_host_that_returns_and_unloads_its_service_holds_no_turn(fleet):
