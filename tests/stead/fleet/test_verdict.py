@@ -6,12 +6,14 @@ import pytest
 
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import DEFAULTS
 from tests.support.sim.fleet.sites import serving_sites
 
 pytestmark = pytest.mark.simulation
+OTHER_PORT = DEFAULTS.replace("8080", "9000")
 FILE = """
 [fleet]
 certificates = "none"
@@ -42,10 +44,14 @@ def fleet(tmp_path):
         yield fleet
 
 
-def list_unmet(fleet, code):
+def read_status(fleet, code=0):
     result = fleet.hosts[0].stead("fleet", "status", "--check", "--json")
     assert result.returncode == code, result.stdout + result.stderr
-    rows = json.loads(result.stdout)["requirements"]
+    return json.loads(result.stdout)
+
+
+def list_unmet(fleet, code):
+    rows = read_status(fleet, code)["requirements"]
     return [
         (row["need"], row["group"], row["topic"], *row["hosts"])
         for row in rows
@@ -116,6 +122,22 @@ def test_a_service_that_an_operator_has_stopped_is_no_success_and_no_incident(fl
     assert list_unmet(fleet, 12) == [("service", "web.default", "", "h1")]
     fleet.wait(80)
     assert list_incidents(fleet) == []
+
+
+def test_the_first_apply_with_data_ends_soon_after_the_first_backup(fleet):
+    fleet.publish("t/blog/1", {"service.toml": 'data = ["uploads"]', "default.toml": OTHER_PORT})
+    started_at = fleet.now
+
+    def write_data(process):
+        if process.service == "blog":
+            (get_data_dir(fleet.hosts[1], "blog") / "post").write_text("first")
+
+    fleet.on_start.append(write_data)
+    apply(fleet, FILE + '[service.blog]\nident = "t/blog"\nroles = ["db"]\n', "--yes")
+
+    (blog,) = (item for item in read_status(fleet)["data"] if item["service"] == "blog")
+    assert blog["saved"]
+    assert fleet.now - started_at < 40
 
 
 def test_a_service_without_a_host_is_no_success(fleet):

@@ -63,6 +63,7 @@ ARCHIVER_RETRY_S: Final = (2.0, 60.0)
 # A release or a secret is saved once it has lasted this long, so a rollout causes one backup.
 SETTLE_S: Final = 5.0
 # A backup on the host has no release and no secrets, so it can wait until a rollout is over.
+# The first one cannot, because `stead apply` waits for it.
 HOST_SETTLE_S: Final = 60.0
 SAVED_DOCUMENTS: Final = ("certificates", "certificate/")
 ANY_ADDRESSES: Final = ("*", "0.0.0.0", "::")  # noqa: S104
@@ -244,7 +245,7 @@ class ServiceBackups:
         due_s = backup_rules.find_due_time(self.report, schedule, generation, wanted_digest, now_s)
         if self._backup.problem:
             due_s = now_s
-        settle_s = HOST_SETTLE_S if is_on_host else SETTLE_S
+        settle_s = HOST_SETTLE_S if is_on_host and self.report.state.saved else SETTLE_S
         return max(clock.now() + (due_s - now_s), self._digest_since + settle_s)
 
     def _build_report(self, view: RingView, service: Service) -> BackupReport:
