@@ -30,11 +30,14 @@ def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) ->
     """Return the status. Raise ServiceError for a failure, or else UnavailableError if unmet."""
     certificate_error = _await_certificates(ring, fleet)
     status = fetch_checked_status(ring, wait_s=0.0 if certificate_error else wait_s)
+    if certificate_error and any(map(is_failure, status.problems)):
+        # The certificate may have been issued just now, and be on its way to the proxies.
+        status = fetch_checked_status(ring, wait_s=wait_s)
     for problem in status.problems:
         if problem.kind == ProblemKind.NOTICE:
             warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
     unmet = sorted(filter(is_unmet, status.problems), key=lambda problem: not is_failure(problem))
-    if certificate_error and not any(map(is_failure, unmet)):
+    if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
     if unmet:
         raise _build_error(unmet, revision)

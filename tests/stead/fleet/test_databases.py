@@ -135,7 +135,12 @@ def test_the_logins_stay_while_no_package_can_be_read(fleet):
 
 def test_a_client_without_hosts_needs_no_password(fleet):
     publish_client(fleet, "shop")
-    apply(fleet, build_file(declare("shop", role="spare"), "[role.spare]\n[role.app]\n"), "--yes", code=7)
+    apply(
+        fleet,
+        build_file(declare("shop", role="spare"), "[role.spare]\n[role.app]\n"),
+        "--yes",
+        code=7,
+    )
 
 
 @pytest.mark.parametrize("need", ["server_version = 17", 'server_extensions = ["vector"]'])

@@ -67,7 +67,7 @@ def test_backing_out_of_a_step_fails_its_change(fleet):
 
 def test_a_group_without_hosts_has_the_files_table_for_manual_changes(fleet):
     text = build_file(declare("db")) + "[role.later]\n"
-    apply(fleet, text + declare("web", 'word = "declared"').replace('["app"]', '["later"]'))
+    apply(fleet, text + declare("web", 'word = "declared"').replace('["app"]', '["later"]'), code=7)
     run(fleet.hosts[0], "config", "apply", "web.default", "password=manual")
     late = fleet.add_host(roles=("later",))
     fleet.until("it serves", lambda: late.serves(word="declared", password="manual"))

@@ -98,6 +98,9 @@ def test_the_hosts_notice_a_web_port_that_was_open_and_is_closed(fleet):
 
     assert list_unmet(fleet, 12) == [("ports", "web-server.default", "", "h2")]
     assert list_incidents(fleet) == [("web-server.default", "h2")]
+    fleet.closed_ports.clear()
+    assert list_unmet(fleet, 0) == []  # A check does not rely on the hosts' last results.
+    fleet.closed_ports.add(("h2", 80))
     apply(fleet, FILE.replace("[fleet]", "[fleet]\ncheck-from-outside = false"), "--yes")
 
 

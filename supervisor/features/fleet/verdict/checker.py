@@ -32,6 +32,7 @@ from supervisor.features.fleet.verdict.host_checks import HostChecks
 from supervisor.features.fleet.verdict.report_fact import REPORT_FACT, encode_report, read_report
 from supervisor.features.fleet.verdict.site_checks import PROBE_TIMEOUT_S
 from supervisor.features.fleet.verdict.successes import Successes
+from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
@@ -91,6 +92,7 @@ class Checker(HostPart):
                 continue
             async with self._checking:
                 self._successes.clear()
+                await host.parts[SymptomWatch].check()  # An ended incident must not count.
                 await self._check(rounds)
             await asyncio.sleep(PAUSE_S)
 

@@ -309,6 +309,9 @@ class Observer:
             # The list of hosts has the lost ones, and also those that were shut down.
             if symptom.kind is IncidentKind.HOST_LOST or is_known_backup:
                 continue
+            # The hosts are still trying to obtain it. A site without one fails its own check.
+            if symptom.kind is IncidentKind.CERTIFICATE and symptom.report_after_s:
+                continue
             if symptom.level is Level.FAILED:
                 observation = self._observe_incident(symptom)
                 is_declared = symptom.group in self._declared_groups
@@ -334,8 +337,6 @@ class Observer:
                 return replace(observation, kind=ProblemKind.LOW_MEMORY)
             case IncidentKind.CRASH_LOOP | IncidentKind.UNHEALTHY | IncidentKind.GROUP_DOWN:
                 return replace(observation, kind=ProblemKind(symptom.kind), need=Need.SERVICE)
-            case IncidentKind.CERTIFICATE if symptom.report_after_s:
-                return replace(observation, kind=ProblemKind.NOTICE)  # The hosts are still trying.
             case IncidentKind.DEGRADED if symptom.topic in OUTAGE_TOPICS:
                 return replace(observation, need=Need.SERVICE)
             case IncidentKind.DEGRADED if symptom.topic == PORT_TOPIC:
