@@ -349,6 +349,7 @@ def read_plan(
         certificates=fetch_certificates(ring, secrets),
         retry=options.retry,
         risks=completion.risks,
+        is_rollback=options.may_undo,
     )
     plan = build_plan(inputs)
     if not options.may_undo and not plan.secrets.obstacles:  # A rollback has no --rotate.

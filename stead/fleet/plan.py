@@ -46,6 +46,7 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
         verdicts: What a host of the ring has found out about each group.
         retry: Whether to try the changes again that were rolled back.
         risks: The steps that accept the consequences of what the file implies.
+        is_rollback: Whether the fleet has run this file before, so that risks need no --yes.
     """
 
     fleet: FleetFile
@@ -57,6 +58,7 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
     certificates: CertificateList = field(default_factory=lambda: CertificateList(rows=[]))
     retry: bool = False
     risks: tuple[Step, ...] = ()
+    is_rollback: bool = False
 
 
 class FleetPlan(Struct, frozen=True, kw_only=True):
@@ -117,8 +119,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *secrets.last_steps,
     ]
     if steps:
-        steps += [*inputs.risks, *secrets.risks, *plan_outages(secrets.inputs, verdicts)]
-        steps += plan_data_risks(fleet, new, state)
+        risks = [*inputs.risks, *secrets.risks, *plan_outages(secrets.inputs, verdicts)]
+        risks += plan_data_risks(fleet, new, state)
+        steps += [replace(risk, is_removal=not inputs.is_rollback) for risk in risks]
         new = replace(new, electors=electors.electors)
     else:
         # Version 0.4.0 declared no electors, readers or needs. That is no reason for a revision.

@@ -49,8 +49,10 @@ def show_steps(steps: Sequence[Step]) -> None:
 
 def describe_step(step: Step) -> str:
     symbol = "+" if step.action in ADDING_ACTIONS or step.is_new else "~"
-    if step.is_removal:
-        symbol = "!" if step.action == RISK_ACTION else "-"
+    if step.action == RISK_ACTION:
+        symbol = "!"
+    elif step.is_removal:
+        symbol = "-"
     place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
     details = [step.reason if step.shown_reason is None else step.shown_reason]
     if step.is_new and step.changes and all(map(is_reference, step.changes)):

@@ -378,10 +378,13 @@ class ReleaseFinder:
         edits = before.list_edits(after, with_pins=False)
         refuse_edits(name, before.omit_outputs(edits))
         is_pinned = before.gains_only_conda_lock(after)
+        # Only a build in place writes ignored files. Any other edit needs another build.
+        local_hash = (after if after.is_built_in_place else before).local_hash
         if after.files != before.files and not is_pinned:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
+            local_hash = after.local_hash
             # These may be the build's output or the user's work, so the record excludes them.
             if late_edits := after.list_edits(self._hash_sources(name)):
                 refuse_edits(name, before.omit_outputs(late_edits))
@@ -404,8 +407,6 @@ class ReleaseFinder:
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         names = tuple(sorted(keys))
-        # Only a build in place writes ignored files. Any other edit needs another build.
-        local_hash = (after if after.is_built_in_place else before).local_hash
         build = Build(sources=after.key, release=release, keys=names, local_hash=local_hash)
         if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
