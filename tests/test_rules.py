@@ -340,7 +340,7 @@ def test_http_requests_have_one_rule_for_proxies_and_certificates() -> None:
     # runs without the project's code, and without a network
     in_sandbox = "builder/detect/trial_run/visitor.py"
     # It tests one host's own port, which a proxy would hide, and sends no credentials.
-    direct = "stead/project/visitor.py"
+    direct = "stead/hosts/visitor.py"
     assert own == {"steadlib/http/session.py", "steadlib/http/connection.py", in_sandbox, direct}
 
 

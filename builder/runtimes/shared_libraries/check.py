@@ -27,6 +27,7 @@ from builder.runtimes.shared_libraries.programs import MACHINES, map_elf_file
 from builder.source.folder import abbreviate_names
 from hart.installed.c_library import OLDEST_GLIBC, is_older, parse_version
 from hart.metafiles import Metadata
+from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from hart.target import host_target
 from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
@@ -36,6 +37,8 @@ PACKAGE_PATH: Final = re.compile(r"\{\{\{?\s*(?:sh\s+)?pkg\.path\s*\}?\}\}")
 # Captures the program in a line such as `PORT=80 exec "/bin/server" --verbose`. An indented line
 # is probably conditional.
 EXEC_LINE: Final = re.compile(r"(?:\w+=\S*[ \t]+)*exec[ \t]+(\S+)")
+# Captures the program or the script in a line such as `exec perl /app/report.pl`.
+SCRIPT_LINE: Final = re.compile(r"exec(?:[ \t]+(?:python[\d.]*|perl|ruby|php|sh|bash))?[ \t]+(\S+)")
 # Matches a name or an absolute path that needs no expansion.
 LITERAL_PROGRAM: Final = re.compile(r"\w[\w.+-]*|/[\w./+@-]+")
 # Matches the commands with which a script may change where programs or libraries are found.
@@ -129,6 +132,8 @@ class _Check:
         view = self._view
         if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
             return []
+        if missing_scripts := self._list_missing_scripts():
+            return missing_scripts
         if view.metadata.is_service:
             if view.is_own(self._command) and not self._service_program:
                 has_init_hook = self._is_file(f"{view.prefix}/hooks/init")
@@ -144,6 +149,23 @@ class _Check:
         if is_library or not all(missing):
             return []
         return [need for needs in missing for need in needs]
+
+    def _list_missing_scripts(self) -> list[Need]:
+        """Return the absent files that workers and jobs would run. No deployment tests a job."""
+        view = self._view
+        if self._is_file(f"{view.prefix}/hooks/init"):  # The hook may create them.
+            return []
+        hooks = self._list_files(f"{view.prefix}/hooks")
+        scripts = {
+            hook: parse_own_script(self._read_script(hook), view.prefix)
+            for hook in hooks
+            if posixpath.basename(hook).startswith(PROCESS_HOOK_PREFIX)
+        }
+        return [
+            Need(view.shorten(hook), f"./{view.shorten(script)}", is_on_build_machine=False)
+            for hook, script in scripts.items()
+            if script and not posixpath.lexists(view.locate(script))
+        ]
 
     def _list_missing(self, path: str) -> list[Need]:
         needs = self.needs.get(self._view.resolve(path), [])
@@ -240,6 +262,14 @@ def parse_interpreter(script: str) -> str:
         name = next((word for word in arguments if word != "-S"), "")
         return name if LITERAL_PROGRAM.fullmatch(name.rstrip("\r")) else ""
     return program if program.startswith("/") else ""
+
+
+def parse_own_script(hook: str, prefix: str) -> str:
+    """Return the package's file that a hook's last line runs, or "" if that is not certain."""
+    last_line = hook.rstrip().rpartition("\n")[2]
+    match = SCRIPT_LINE.match(PACKAGE_PATH.sub(lambda _: prefix, last_line))
+    path = match[1] if match else ""
+    return path if path.startswith(f"{prefix}/") and LITERAL_PROGRAM.fullmatch(path) else ""
 
 
 def parse_command(hook: str, prefix: str) -> str:

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from supervisor.base import clock
@@ -85,7 +86,7 @@ class TrafficGate:
         self._list_base_members = list_base_members
         self._group = str(service.spec.service_group)
         self._watch = watch
-        self._working_pages: list[str] = []
+        self._working_pages: dict[str, bool] = {}  # By path, whether the page has existed.
         self._counter_before: Increase | None = None
         self._dependencies = Dependencies()
         # The time until which the gate waits for another problem to end. It is None until there is
@@ -198,11 +199,12 @@ class TrafficGate:
         self._update_dependencies()
         if member.web is not None and self._policy.traffic_check is not TrafficCheck.OFF:
             address = format_member_address(LOCALHOST, member)
-            self._working_pages = [
-                path
-                for path in member.web.paths[:PAGES_MAX]
-                if not await find_page_error(address, member.web, path)
-            ]
+            self._working_pages = {}
+            for path in member.web.paths[:PAGES_MAX]:
+                if not await find_page_error(address, member.web, path, must_exist=True):
+                    self._working_pages[path] = True
+                elif not await find_page_error(address, member.web, path):
+                    self._working_pages[path] = False
         self._counter_before = await self._measure_counter()
 
     async def _check_responses(self) -> str:
@@ -234,11 +236,11 @@ class TrafficGate:
     async def _request_new_page(self, web: WebTable, path: str) -> str:
         """Return a page's error if it fails consistently, and only on the new instance."""
         error = ""
+        request = partial(find_page_error, web=web, path=path, must_exist=self._working_pages[path])
         for _ in range(PAGE_ATTEMPTS):
-            is_marked = self._has_old_instance
-            error = await find_page_error(f"{LOCALHOST}:{web.port}", web, path, is_marked=is_marked)
+            error = await request(f"{LOCALHOST}:{web.port}", is_marked=self._has_old_instance)
             control = self._list_control()
-            if not error or (control and await find_page_error(control[0], web, path)):
+            if not error or (control and await request(control[0])):
                 return ""
             await asyncio.sleep(PAGE_RETRY_S)
         return error

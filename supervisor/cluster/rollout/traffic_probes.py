@@ -24,6 +24,7 @@ REDIRECTS_MAX: Final = 3
 METRICS_SIZE_MAX: Final = 16 * MIB
 SCRAPE_ATTEMPTS: Final = 3
 SERVER_ERROR: Final = 500
+NOT_FOUND: Final = 404
 BAD_REQUEST: Final = 400  # Frameworks such as Django return this for a domain that they reject.
 
 
@@ -36,12 +37,13 @@ def _open_marked_socket(address_info: aiohttp.AddrInfoType) -> socket.socket:
 
 
 async def find_page_error(
-    address: str, web: WebTable, path: str, *, is_marked: bool = False
+    address: str, web: WebTable, path: str, *, is_marked: bool = False, must_exist: bool = False
 ) -> str:
     """Request a page as the reverse proxy would, and describe its failure or return "".
 
     Redirects within its domains are followed, because many home pages lead to a sign-in page.
     If two instances share the port, a request with `is_marked` set goes to the new one.
+    Status 404 is a failure only with `must_exist`.
     """
     domain = next((name for name in web.domains if "*" not in name), "")
     if not domain:
@@ -59,7 +61,8 @@ async def find_page_error(
                     with suppress(TimeoutError):  # The page may be an endless stream.
                         async with asyncio.timeout(BODY_WAIT_S):
                             await _read_body(response, MIB)
-                if status >= SERVER_ERROR or status == BAD_REQUEST:
+                is_lost = must_exist and status == NOT_FOUND
+                if status >= SERVER_ERROR or status == BAD_REQUEST or is_lost:
                     return f"returns HTTP {status}"
                 target = urlsplit(urljoin(f"https://{domain}{path}", location))
                 if not location or target.hostname not in web.domains:

@@ -343,6 +343,8 @@ def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_no_success(
     [("0.0.0.0", 0, False), ("::", 0, False), ("10.0.0.1", 11, True)],
 )
 def test_a_site_must_listen_where_the_proxies_connect(fleet, address, code, is_mentioned):
-    with patch.object(listeners, "read_listeners", lambda: {8080: [address]}):
+    with patch.object(
+        listeners, "read_listeners", lambda: listeners.Listeners(tcp={8080: [address]})
+    ):
         result = apply(fleet, build_file(), "--yes", code=code)
     assert (f"{address}:8080" in result.stderr) == is_mentioned

@@ -1,9 +1,12 @@
 """`apply`, `status`, the dashboard's data and the incidents agree on what is wrong."""
 
 import json
+from unittest.mock import patch
 
 import pytest
 
+from supervisor.features.fleet.verdict import listeners
+from supervisor.features.fleet.verdict.listeners import Listeners
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
@@ -11,6 +14,7 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import DEFAULTS
 from tests.support.sim.fleet.sites import serving_sites
+from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
 OTHER_PORT = DEFAULTS.replace("8080", "9000")
@@ -141,6 +145,37 @@ def test_the_first_apply_with_data_ends_soon_after_the_first_backup(fleet):
     (blog,) = (item for item in read_status(fleet)["data"] if item["service"] == "blog")
     assert blog["saved"]
     assert fleet.now - started_at < 40
+
+
+def test_a_failed_job_fails_the_apply_until_the_job_is_changed(fleet):
+    job = '[service.report]\nident = "t/db"\nroles = ["db"]\nevery = "6h"\n'
+    apply(fleet, FILE + job, "--yes")
+    fleet.hosts[1].stub_hook("report", "run", fails(2, "no such table"))
+    fleet.hosts[1].stead("svc", "run-once", "report")
+    fleet.wait(5)
+
+    assert "no such table" in apply(fleet, FILE + job, code=11).stderr
+    apply(fleet, FILE + job + '[config."report.default"]\nword = "repaired"\n', "--yes")
+    assert list_unmet(fleet, 12) == []  # The incident lasts until the next run.
+
+
+def test_a_service_that_keeps_crashing_is_no_success_between_its_crashes(fleet):
+    for _ in range(2):
+        fleet.hosts[0].exit("web", code=1)
+        fleet.until("it serves again", lambda: fleet.hosts[0].internals.services["web"].serving)
+        fleet.wait(5)
+
+    assert list_unmet(fleet, 12) == [("processes", "web.default", "", "h1")]
+    apply(fleet, FILE)  # It waits until the crashes have ended.
+
+
+def test_a_main_port_that_nothing_has_opened_fails_its_clients(fleet):
+    fleet.closed_ports.add(("h2", 5432))
+    with patch.object(listeners, "read_listeners", lambda: Listeners(tcp={8080: ["::"]})):
+        assert list_unmet(fleet, 12) == [("bind", "web.default", "db.default", "h1")]
+    only_udp = Listeners(tcp={8080: ["::"]}, udp=frozenset([5432]))
+    with patch.object(listeners, "read_listeners", lambda: only_udp):
+        apply(fleet, FILE)
 
 
 def test_a_service_without_a_host_is_no_success(fleet):

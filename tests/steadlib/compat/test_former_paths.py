@@ -14,6 +14,7 @@ import pytest
 
 from steadlib.compat.former_paths import PACKAGES, read_moved_modules
 from tests.support.paths import PROJECT
+from tests.support.released.surface import REMOVED_MODULES
 
 MOVED = {
     former: current
@@ -28,7 +29,7 @@ def list_released_paths() -> set[str]:
         row["name"]
         for file in PROJECT.glob("tests/released/surface-*.jsonl")
         for row in map(json.loads, file.read_text().splitlines())
-        if row["kind"] == "module"
+        if row["kind"] == "module" and row["name"] not in REMOVED_MODULES
     }
 
 

@@ -31,6 +31,7 @@ from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall.driver import Firewall
 from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.features.fleet.verdict.depot_checks import DepotCheck
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.private_network.tunnel import Tunnel
 from supervisor.gossip.engine.core.node import Node
@@ -137,7 +138,12 @@ class FakeHost:
         )
         self.parts = HostParts()
         self.parts.extend(
-            [Recorder(self.host, self.rollouts), Sampler(self.host), DataKeeper(self.host)]
+            [
+                Recorder(self.host, self.rollouts),
+                Sampler(self.host),
+                DataKeeper(self.host),
+                DepotCheck(),
+            ]
         )
         self.aws = Aws(self.environ)
         self.clouds = Clouds(self.environ, {"aws": AwsCloud(self.aws)})

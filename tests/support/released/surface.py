@@ -2,7 +2,7 @@
 
 The interface, or surface, consists of the commands and their options, the depot's routes, and the
 Python API. New names and optional parameters are compatible changes. Old module paths must remain
-importable.
+importable, except those in REMOVED_MODULES.
 
 `python -m tests.support.released.surface` prints the JSON lines to store for a new release.
 """
@@ -20,6 +20,19 @@ from collections.abc import Iterator
 from typing import Any
 
 from tests.support.paths import PROJECT
+
+# The manual names none of these, so nothing forwards them.
+REMOVED_MODULES = frozenset(
+    {
+        "stead.project.visitor",
+        "supervisor.features.fleet.checker",
+        "supervisor.features.fleet.core.diagnosis",
+        "supervisor.features.fleet.core.group_status",
+        "supervisor.features.fleet.core.observations",
+        "supervisor.features.fleet.depot_checks",
+        "supervisor.features.fleet.host_checks",
+    }
+)
 
 PACKAGES = ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
 MANUAL = PROJECT / "docs/reference/compatibility.md"
@@ -144,6 +157,8 @@ def find_breaking_changes(released: list[Row], current: list[Row]) -> list[str]:
     current_by_name = {(row["kind"], row["name"]): row for row in current}
     problems = []
     for old in released:
+        if old["kind"] == "module" and old["name"] in REMOVED_MODULES:
+            continue
         new = current_by_name.get((old["kind"], old["name"])) or find_moved_name(old)
         if reason := "is gone" if new is None else describe_incompatibility(old, new):
             problems.append(f"{old['kind']} {old['name']} {reason}")

@@ -16,15 +16,14 @@ from steadlib.http.connection import LOOPBACK
 from supervisor.api.host import Host
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.verdict.listeners import (
-    LISTEN_EVERYWHERE,
     Listeners,
-    is_idle,
-    is_private,
+    list_idle_ports,
 )
 from supervisor.features.fleet.verdict.report_fact import read_report
 from supervisor.features.fleet.verdict.successes import Successes
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port
+from supervisor.model.private_network import INTERFACE
 from supervisor.model.settings import format_listen_address
 from supervisor.model.template_rendering.disclosure import is_port, parse_port
 from supervisor.service import site_probe
@@ -52,11 +51,11 @@ class BindChecks:
         for server in servers[:SERVERS_MAX]:
             ports = self._list_ports(client, server) if is_bound else self._list_site_ports(server)
             is_local = server.sys.member_id == own_id
-            if is_bound and is_local and any(is_private(port, listeners) for port in ports):
+            if is_bound and is_local and any(map(listeners.is_private, ports)):
                 targets = [(server, LOOPBACK, port) for port in ports]
                 break  # Each host has a server for its own clients.
             if is_local:
-                idle_ports = tuple(port for port in ports if is_idle(port, listeners))
+                idle_ports = list_idle_ports(self._host.services.values(), listeners)
             else:
                 idle_ports = read_report(self._host, server.sys.member_id).idle_ports
             targets += [(server, server.sys.ip, port) for port in ports if port not in idle_ports]
@@ -92,9 +91,10 @@ class BindChecks:
         name, target = server.sys.hostname, format_listen_address((address, port))
         cause = os.strerror(error.errno).lower() if error.errno else "no response"
         advice = f"allow TCP port {port} from this host in the firewalls of {name}"
+        if server.advertised_ip:  # The address is that of the private network.
+            advice = f"accept traffic on {INTERFACE} in the firewalls of both hosts"
         if isinstance(error, ConnectionRefusedError):
-            advice = (
-                f"check the address of {server.group.service}: {LISTEN_EVERYWHERE}; or {advice}"
-            )
+            service = server.group.service
+            advice = f"let {service} listen on port {port} of all addresses; or {advice}"
         text = f"it cannot connect to {server.group} on {name} at {target} ({cause})"
         return Finding(Kind.FAILED, text, "", advice)

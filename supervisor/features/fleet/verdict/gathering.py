@@ -25,6 +25,7 @@ from supervisor.features.fleet.verdict.core.evidence import (
 from supervisor.features.fleet.verdict.report_fact import read_report
 from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.model.groups import secret_reports
+from supervisor.model.groups.census import Census
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, Topology
 
@@ -55,6 +56,7 @@ def gather_evidence(
             key: item for key, item in reports.items() if item.revision_id in (b"", view.content.id)
         },
         missing_leaders=list_missing_leaders(view),
+        changed_at=list_change_times(view),
         secrets=read_secret_states(host, view.declaration),
         traffic=read_traffic(view),
         data=list_data_statuses(view),
@@ -64,6 +66,15 @@ def gather_evidence(
 
 def list_data_statuses(view: FleetView) -> list[DataStatus]:
     return view.host.parts[DataKeeper].list_statuses() if view.declaration.services else []
+
+
+def list_change_times(view: FleetView) -> dict[str, float]:
+    """Return when the spec or the configuration of each service was last changed."""
+    times = {name: item.at for item in view.document.history for name in item.services}
+    for name, service in view.declaration.services.items():
+        config = view.states.get_current_config(service.parse().service_group)
+        times[name] = max(times.get(name, 0.0), config.applied_at)
+    return times
 
 
 def read_traffic(view: FleetView) -> dict[str, TrafficSummary]:
@@ -109,12 +120,16 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
     for location, name in declaration.secret_names.items():
         if location not in stamps:
             states[location] = SecretState.MISSING
-        elif secret_reports.has_failed(
-            host.census, location.replace(":", "/", 1), stamps[location]
-        ):
+        elif _is_rejected(host.census, location.replace(":", "/", 1), stamps[location]):
             states[location] = SecretState.REJECTED
         elif len(stamps_by_name[name]) > 1:
             states[location] = SecretState.DIVERGED
         else:
             states[location] = SecretState.IN_USE
     return states
+
+
+def _is_rejected(census: Census, location: str, stamp: float) -> bool:
+    """Return whether a member fails with a value, although an earlier one has worked."""
+    other_good_stamps = secret_reports.list_good_stamps(census, location) - {0.0, stamp}
+    return bool(other_good_stamps) and secret_reports.has_failed(census, location, stamp)

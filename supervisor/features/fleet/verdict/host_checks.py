@@ -50,7 +50,7 @@ class HostChecks:
     ) -> None:
         self._host, self._document, self._roles = host, document, roles
         self._declaration = document.content.declaration
-        self._listeners: listeners.Listeners = {}
+        self._listeners = listeners.Listeners()
         successes.begin_run()
         self._sites = SiteChecks(host, self._declaration, successes)
         self._binds = BindChecks(host, successes)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from supervisor.base import clock
 from supervisor.features.fleet.core.outcome import Finding, Kind
+from supervisor.features.symptoms.core.service_problems import describe_crashes
 from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.service_status import ServiceRow
@@ -15,6 +17,9 @@ from supervisor.service.status import build_service_row
 
 # A worker in one of these states is being replaced, unless it has failed before.
 PASSING_STATES: Final = (ServiceState.STARTING, ServiceState.DRAINING, ServiceState.STOPPING)
+# A process that keeps crashing also runs at times. It has recovered after this long without a
+# crash, which is less than `stead apply` waits.
+QUIET_S: Final = 20.0
 
 
 def build_row(service: Service) -> ServiceRow:
@@ -48,6 +53,9 @@ def check_processes(service: Service) -> Iterator[Finding]:
                 f"its process {part.service} is {label_state(part.state, verdict)}: {part.summary}"
             )
             yield report(Kind.PENDING if is_passing else Kind.FAILED, text, service)
+    entries, group = service.host.local_timeline.entries, str(service.spec.service_group)
+    if crashes := describe_crashes(entries, group, 0, clock.wall(), quiet_s=QUIET_S):
+        yield report(Kind.FAILED, f"it has {crashes}", service)
     if row.degraded:
         yield report(Kind.FAILED, row.degraded, service)
     if row.data:  # Only data outside of its volumes is still in danger.

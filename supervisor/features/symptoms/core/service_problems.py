@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final
 
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind
@@ -27,10 +28,13 @@ def _format_rate(responses: Responses) -> str:
     return f"{float(f'{100 * responses.error_rate:.1g}'):g}%"
 
 
-def describe_crashes(entries: Sequence[Entry], group: str, since: float, now: float) -> str:
+def describe_crashes(
+    entries: Sequence[Entry], group: str, since: float, now: float, *, quiet_s: float = inf
+) -> str:
     """Describe a group's repeated crashes on this host after the Unix time `since`, or return "".
 
-    Crashes during a rollout are ignored, because the rollout handles them.
+    Crashes during a rollout are ignored, because the rollout handles them. All are ignored if the
+    last one is older than `quiet_s`.
     """
     crashes = [
         entry
@@ -39,6 +43,6 @@ def describe_crashes(entries: Sequence[Entry], group: str, since: float, now: fl
         and entry.code != EntryCode.JOB_RUN
         and entry.at >= max(since, now - CRASH_PERIOD_S)
     ]
-    if len(crashes) < REPEATED_CRASHES:
+    if len(crashes) < REPEATED_CRASHES or now - crashes[-1].at > quiet_s:
         return ""
     return f"crashed {len(crashes)} times in {CRASH_PERIOD_S / 60:g} minutes: {crashes[-1].text}"

@@ -15,6 +15,7 @@ from tests.support.builder.workshop import Workshop
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("cc"), reason="needs cc")]
 # `program` links bin/app to libouter, which needs libinner.
+JOB = '[service]\nrun = "sleep 9"\n[process.report]\nevery = "1h"\n'
 FUNCTIONS = """
 mkdir -p "$out/bin" "$out/lib"; cd "$out"; unset LD_RUN_PATH
 library() { echo "$1" | cc -shared -fPIC -x c - -o "${@:2}"; }
@@ -106,6 +107,7 @@ def test_the_check_agrees_with_the_loader(workshop, warnings, steps: str, missin
         ("libraries; program $rpath$lib -Wl,-I/absent/ld.so", "", "/absent/ld.so"),
         ("script app '#!/usr/bin/env absent'", "", "absent"),
         ("", '[service]\nrun = "{{pkg.path}}/bin/absent"', "bin/absent"),
+        ("", JOB + 'run = "sh {{pkg.path}}/report.sh"', "./report.sh"),
     ],
 )
 def test_a_package_whose_command_cannot_start_is_not_built(

@@ -150,10 +150,11 @@ def test_a_value_is_kept_while_its_unreachable_reader_is_listed():
     assert list(map(type, result.obstacles)) == [UnavailableError]
 
 
-def test_an_unreadable_certificate_is_drift_but_no_obstacle():
+def test_a_lost_certificate_is_neither_drift_nor_an_obstacle():
+    """The plan has a step that discards it, which test_sites.py tests."""
     secrets = {WEB: {"certificate-account": stored("c", is_used=False)}}
     result = plan(write_file(""), secrets, down="c")
-    assert (len(result.drift), result.obstacles) == (1, ())
+    assert (result.drift, result.obstacles) == ((), ())
 
 
 def test_every_secret_but_a_restricted_certificate_follows_the_roles():

@@ -33,7 +33,7 @@ class Proxy:
 
     def __init__(self):
         self.error_rates = {}  # Keyed by release or by the value of the `word` setting.
-        self.broken_pages = set()
+        self.broken_pages, self.missing_pages = set(), set()
         self.has_traffic = True
         self.failed = 0
         self.shares = []
@@ -71,8 +71,10 @@ class Proxy:
         split = SplitResponses(*(side.read() for side in self._sides))
         return {"1.json": {GROUP: GroupCounters(self._total.read(), self._split_id, split)}}
 
-    async def find_page_error(self, address, web, path, *, is_marked=False):
+    async def find_page_error(self, address, web, path, *, is_marked=False, must_exist=False):
         names = self.identify(is_new=is_marked)
+        if must_exist and names & self.missing_pages:
+            return "returns HTTP 404"
         return "returns HTTP 500" if names & self.broken_pages else ""
 
 
@@ -167,6 +169,13 @@ def test_without_traffic_the_home_page_decides(tmp_path, proxy, overlap, broken,
     """A broken page counts against the new release only if it works with the old one."""
     proxy.has_traffic, proxy.broken_pages = False, broken
     with running_host(tmp_path, proxy, overlap=overlap) as host:
+        assert deploy(host) == result
+
+
+@pytest.mark.parametrize(("missing", "result"), [({WEB_2}, "rolled back"), ({WEB, WEB_2}, "done")])
+def test_a_home_page_must_not_disappear(tmp_path, proxy, missing, result):
+    proxy.has_traffic, proxy.missing_pages = False, missing
+    with running_host(tmp_path, proxy) as host:
         assert deploy(host) == result
 
 

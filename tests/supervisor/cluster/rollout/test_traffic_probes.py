@@ -54,6 +54,12 @@ async def test_a_page_fails_if_users_would_get_an_error(responses, fails):
         assert bool(await traffic_probes.find_page_error(f"127.0.0.1:{port}", web, "/")) is fails
 
 
+async def test_a_page_that_must_exist_fails_with_404():
+    async with serve("HTTP/1.1 404 No\r\n\r\n") as port:
+        web = WebTable(domains=("shop.test",), port=port)
+        assert await traffic_probes.find_page_error(f"127.0.0.1:{port}", web, "/", must_exist=True)
+
+
 @pytest.mark.parametrize(
     ("first", "last", "result"),
     [

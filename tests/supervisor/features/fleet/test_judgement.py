@@ -182,6 +182,15 @@ def test_a_blocked_connection_explains_the_client_that_fails_on_that_host():
     assert summarize(problems) == [("no connection", "web.default", 1, 1)]
 
 
+def test_a_broken_tunnel_explains_a_blocked_connection():
+    blocked = Finding(Kind.FAILED, "no response", "h1", service="web", need="bind")
+    broken = Finding(Kind.FAILED, "no handshake", "h1", need="tunnel")
+
+    problems = list_problems([build_host(1)], findings=[blocked, broken])
+
+    assert summarize(problems) == [("tunnel broken", "", 1, 1)]
+
+
 # --- Requirements
 
 

@@ -161,7 +161,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "is_reboot_due": lambda: get_loop().machine.needs_reboot,
             "run_command": run_system_command,
         },
-        listeners: {"read_listeners": dict},
+        listeners: {"read_listeners": listeners.Listeners},
         site_probe: {"try_connection": try_connection},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.

@@ -19,6 +19,7 @@ from supervisor.model.groups.census import ServiceFailure
 
 REPORTED_KINDS: Final = (
     ProblemKind.NO_QUORUM,
+    ProblemKind.TUNNEL_BROKEN,
     ProblemKind.NO_CONNECTION,
     ProblemKind.NO_LEADER,
     ProblemKind.NO_HOST,

@@ -65,6 +65,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     Attributes:
         group_findings: How groups and changes differ from the declaration.
         reports: The reports on the present revision, by member ID.
+        changed_at: The Unix time of each service's last change.
         secrets: The state of each declared GROUP:KEY.
         traffic: The requests since the last update, by group.
         depot: None if the depot was not asked.
@@ -78,6 +79,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     group_findings: Sequence[Finding] = ()
     reports: Mapping[str, CheckReport] = {}
     missing_leaders: Sequence[MissingLeader] = ()
+    changed_at: Mapping[str, float] = {}
     secrets: Mapping[str, SecretState] = {}
     traffic: Mapping[str, TrafficSummary] = {}
     data: Sequence[DataStatus] = ()

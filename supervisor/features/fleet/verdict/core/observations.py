@@ -18,6 +18,7 @@ class ProblemKind(StrEnum):
     LOW_MEMORY = "low memory"
     NO_QUORUM = "no quorum"
     DEPOT_LOST = "depot lost"
+    TUNNEL_BROKEN = "tunnel broken"
     NO_CONNECTION = "no connection"  # A client's host cannot connect to a server that serves.
     CRASH_LOOP = "crash loop"
     UNHEALTHY = "unhealthy"
@@ -28,6 +29,7 @@ class ProblemKind(StrEnum):
     HOST_ABSENT = "host absent"  # The file lists a host that has never joined the ring.
     NO_HOST = "no host"  # No host has the roles of a service, or the name in a `run_on`.
     CHECK_FAILED = "check failed"
+    JOB_FAILED = "job failed"
     NO_CERTIFICATE = "no certificate"
     ROLLED_BACK = "rolled back"
     INCIDENT = "incident"  # Any other open incident.

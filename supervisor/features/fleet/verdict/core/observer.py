@@ -48,6 +48,11 @@ KINDS_BY_CHECK: Final = {
     Kind.UNREACHABLE: ProblemKind.UNVERIFIED,
     Kind.NOTICE: ProblemKind.NOTICE,
 }
+# A failure of these checks can explain others.
+KINDS_BY_NEED: Final = {
+    Need.BIND: ProblemKind.NO_CONNECTION,
+    Need.TUNNEL: ProblemKind.TUNNEL_BROKEN,
+}
 RETRY_STEP: Final = "correct the file and apply it, or try again: stead apply --retry"
 
 
@@ -287,8 +292,8 @@ class Observer:
             for finding in report.findings:
                 kind = KINDS_BY_CHECK.get(finding.kind, ProblemKind.CHECK_FAILED)
                 need = Need(finding.need) if finding.need in Need else Need.HOST
-                if need is Need.BIND and kind is ProblemKind.CHECK_FAILED:
-                    kind = ProblemKind.NO_CONNECTION
+                if kind is ProblemKind.CHECK_FAILED:
+                    kind = KINDS_BY_NEED.get(need, kind)
                 yield Observation(
                     kind=kind,
                     need=None if kind is ProblemKind.NOTICE else need,
@@ -343,10 +348,27 @@ class Observer:
                 return replace(observation, need=Need.PORTS)
             case IncidentKind.DEGRADED:
                 return replace(observation, kind=ProblemKind.DEGRADED)
+            case IncidentKind.JOB_FAILED:
+                return self._observe_job(symptom, replace(observation, kind=ProblemKind.JOB_FAILED))
             case _:
-                need = Need.PROCESSES if symptom.kind is IncidentKind.JOB_FAILED else None
-                reason = f"{symptom.kind}: {symptom.failure.reason}"
-                return replace(observation, need=need, reason=reason)
+                return replace(observation, reason=f"{symptom.kind}: {symptom.failure.reason}")
+
+    def _observe_job(self, symptom: Symptom, observation: Observation) -> Observation:
+        """Describe a failed run. One from before the service's last change proves nothing now."""
+        name = symptom.group.partition(".")[0]
+        job = f"the job {symptom.process or name}"
+        option = f" --process {symptom.process}" if symptom.process else ""
+        repeat = f"stead --on {symptom.host} svc run-once {name}{option}"
+        if symptom.failure.since < self._evidence.changed_at.get(name, 0):
+            reason = f"{job} failed before the last change: {symptom.failure.reason}"
+            return replace(observation, reason=reason, next_step=repeat)
+        steps = dict.fromkeys([symptom.next_step, repeat])
+        return replace(
+            observation,
+            need=Need.PROCESSES,
+            reason=f"{job} has failed: {symptom.failure.reason}",
+            next_step="; once it is repaired: ".join(steps),
+        )
 
     def _name_member(self, member_id: str) -> str:
         return self._hosts[member_id].label if member_id in self._hosts else member_id[:8]

@@ -52,7 +52,12 @@ OBSTACLES: Final = (
     ProblemKind.NO_CERTIFICATE,
     ProblemKind.DRIFT,
 )
-LASTING_KINDS: Final = (ProblemKind.STOPPED, ProblemKind.DRIFT, ProblemKind.ROLLED_BACK)
+LASTING_KINDS: Final = (
+    ProblemKind.JOB_FAILED,
+    ProblemKind.STOPPED,
+    ProblemKind.DRIFT,
+    ProblemKind.ROLLED_BACK,
+)
 # One group can have several unrelated problems of these kinds, which only their reasons tell apart.
 MIXED_KINDS: Final = frozenset(ProblemKind) - HEADLINES.keys()
 
