@@ -16,6 +16,7 @@ aws = { hosts = 1, volume_gib = 20 }
 
 [service.postgresql]
 plan = "postgresql"
+separate-data = true  # Tests give it several hosts.
 roles = ["db"]
 
 [service.api]
