@@ -26,7 +26,7 @@ from stead.aws.deployment.settings import (
     list_certified_domains,
     list_links,
 )
-from stead.aws.deployment.zones import find_domains
+from stead.aws.deployment.zones import find_domains, require_record
 from stead.aws.template.roles import BACKUP_PREFIX
 from stead.aws.template.settings import StackSettings
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
@@ -277,9 +277,6 @@ class StackApply:
         if not settings.domains:
             say(f"{target.service}: {outputs['Address']}/")
         for domain in settings.domains:
-            if domain.has_record:
-                say(f"serving {scheme}://{domain.name}/")
-            else:
-                warn(
-                    f"Stead does not manage the DNS record of {domain.name}; point it to {balancer}"
-                )
+            if not domain.has_record and self._fleet.checks_from_outside:
+                require_record(domain.name, balancer)
+            say(f"serving {scheme}://{domain.name}/")

@@ -7,6 +7,7 @@ from typing import Final
 
 from stead.aws.deployment.account import Account
 from stead.aws.template.settings import Domain
+from steadlib.errors import UnavailableError
 
 ADDRESS_TYPES: Final = ("A", "AAAA", "CNAME")
 RECORDS_MAX: Final = "20"  # A name has fewer types of records than this.
@@ -19,6 +20,20 @@ def find_domains(
     own = {domain.name: domain for domain in recorded if domain.has_record}
     zones = list_public_zones(account) if set(names) - own.keys() else {}
     return [own.get(name) or look_up(account, name, zones) for name in names]
+
+
+def require_record(domain: str, balancer: str) -> None:
+    """Raise UnavailableError unless a record that Stead does not manage leads to the balancer."""
+    from stead.hosts import visitor  # This import is slow.
+
+    if "*" in domain or visitor.is_reserved(domain):
+        return
+    if visitor.resolve(domain).isdisjoint(visitor.resolve(balancer)):
+        raise UnavailableError(
+            domain,
+            "does not point to the fleet's load balancer, and Stead does not manage its DNS record",
+            next=f"point it to {balancer}; behind a CDN, set check-from-outside = false in [fleet]",
+        )
 
 
 def list_public_zones(account: Account) -> dict[str, str]:

@@ -36,6 +36,7 @@ from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
+from supervisor.model.lock.scopes import FLEET_KEY
 
 ROUND_FACT: Final = "fleet-check"
 ROUND_BYTES: Final = 8
@@ -71,6 +72,10 @@ class Checker(HostPart):
             tasks.create_task(self._repeat_checks())
 
     async def _repeat_checks(self) -> None:
+        notifications = ChangeWatch(self._host.sync.services_notified)
+        while self._host.records.get(FLEET_KEY) is None:  # Without a fleet, the host stays idle.
+            await notifications.wait_until_due()
+            notifications.consume_if_due()
         while True:
             has_failure = any(item.kind is not Kind.NOTICE for item in self._report.findings)
             await asyncio.sleep(RECHECK_S if has_failure else HOST_WATCH_S)
