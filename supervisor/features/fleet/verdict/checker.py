@@ -55,7 +55,7 @@ class Checker(HostPart):
         self._host, self._converger = host, converger
         self._round = b""
         self._report = CheckReport()
-        self._successes = Successes()
+        self._successes, self._has_fleet = Successes(), asyncio.Event()
         self._asking, self._checking = asyncio.Lock(), asyncio.Lock()
 
     def facts(self) -> Mapping[str, bytes]:
@@ -72,10 +72,7 @@ class Checker(HostPart):
             tasks.create_task(self._repeat_checks())
 
     async def _repeat_checks(self) -> None:
-        notifications = ChangeWatch(self._host.sync.services_notified)
-        while self._host.records.get(FLEET_KEY) is None:  # Without a fleet, the host stays idle.
-            await notifications.wait_until_due()
-            notifications.consume_if_due()
+        await self._has_fleet.wait()  # Without a fleet, the host stays idle.
         while True:
             has_failure = any(item.kind is not Kind.NOTICE for item in self._report.findings)
             await asyncio.sleep(RECHECK_S if has_failure else HOST_WATCH_S)
@@ -86,6 +83,8 @@ class Checker(HostPart):
         host = self._host
         notifications, changes = ChangeWatch(host.sync.services_notified), ChangeReader[str]()
         while True:
+            if host.records.get(FLEET_KEY) is not None:
+                self._has_fleet.set()
             await notifications.wait_until_due()
             notifications.consume_if_due()
             keys = changes.read_changed_keys(host.records.changes)
