@@ -35,7 +35,7 @@ from stead.fleet.certificates import fetch_certificates, run_certificate_steps
 from stead.fleet.checks import build_removed_drafts, check_scope, find_reference_errors
 from stead.fleet.commits import Clone
 from stead.fleet.configuration import build_drafts, describe_unowned_keys
-from stead.fleet.confirmation import confirm_fleet
+from stead.fleet.confirmation import confirm_fleet, confirm_visits
 from stead.fleet.data_keys import BackupEntry
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
@@ -139,12 +139,13 @@ def apply_to_ring(
         delete_old_builds(plan, site)
         if options.wait_s and plan.state.fleet.format >= FORMAT:
             status = confirm_fleet(ring, fleet, revision, options.wait_s)
+            if site.finish is not None:  # A load balancer must be ready before the visits.
+                site.finish()
+            confirm_visits(status, revision)
             # A step's subject is a service, or its group.
             changed = {step.subject.partition(".")[0] for step in plan.steps}
             show_summary(fleet, status, changed)
             addresses = list_other_addresses(fleet, changed)
-            if site.finish is not None:
-                site.finish()
         if plan.unmet:  # The steps may have resolved it, for example by restoring a secret.
             state, options = ring.fetch_state(fleet.aws_roles), replace(options, rotated_secrets=())
             require_met(read_plan(ring, built_fleet, state, options, setup, releases), revision)

@@ -1,17 +1,14 @@
-"""Fetch the verdict on a fleet, and complete it with visits from this machine."""
+"""Complete the hosts' verdict on a fleet with visits from this machine."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stead.fleet.ring import Ring
 from steadlib.cli.invocation import get_relay
-from supervisor.features.fleet.messages import CheckFleetStatus, FleetStatus
+from supervisor.features.fleet.messages import FleetStatus
 
 
-def fetch_checked_status(ring: Ring, *, wait_s: float = 0) -> FleetStatus:
-    """Have every host check now, and wait up to `wait_s` for what is still under way."""
-    status = ring.send(CheckFleetStatus(wait_s=wait_s))
+def add_visits(status: FleetStatus) -> FleetStatus:
     if not (status.entrances.sites or status.entrances.ports):
         return status
     from stead.fleet.outside.visits import visit_fleet  # This import is slow.

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from stead.fleet.certificates import needs_certificates
-from stead.fleet.checked_status import fetch_checked_status
+from stead.fleet.checked_status import add_visits
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
@@ -18,7 +18,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
 from supervisor.features.fleet.core.state import Problem
-from supervisor.features.fleet.messages import FleetStatus
+from supervisor.features.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.features.fleet.verdict.core.observations import ProblemKind
 from supervisor.features.fleet.verdict.core.problems import is_failure, is_unmet
 
@@ -27,21 +27,31 @@ PROBLEMS_MAX: Final = 3
 
 
 def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
-    """Return the status. Raise ServiceError for a failure, or else UnavailableError if unmet."""
+    """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
     certificate_error = _await_certificates(ring, fleet)
-    status = fetch_checked_status(ring, wait_s=0.0 if certificate_error else wait_s)
+    status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
     if certificate_error and any(map(is_failure, status.problems)):
         # The certificate may have been issued just now, and be on its way to the proxies.
-        status = fetch_checked_status(ring, wait_s=wait_s)
+        status = ring.send(CheckFleetStatus(wait_s=wait_s))
     for problem in status.problems:
         if problem.kind == ProblemKind.NOTICE:
             warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
-    unmet = sorted(filter(is_unmet, status.problems), key=lambda problem: not is_failure(problem))
+    unmet = _list_unmet(status)
     if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
     if unmet:
         raise _build_error(unmet, revision)
     return status
+
+
+def confirm_visits(status: FleetStatus, revision: int) -> None:
+    """Raise an error, as `confirm_fleet` does, unless this machine reaches the fleet."""
+    if unmet := _list_unmet(add_visits(status)):
+        raise _build_error(unmet, revision)
+
+
+def _list_unmet(status: FleetStatus) -> list[Problem]:
+    return sorted(filter(is_unmet, status.problems), key=lambda problem: not is_failure(problem))
 
 
 def _await_certificates(ring: Ring, fleet: FleetFile) -> UnavailableError | None:

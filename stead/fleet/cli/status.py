@@ -6,8 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from stead.fleet.checked_status import fetch_checked_status
-from stead.fleet.ring import Ring
+from stead.fleet.checked_status import add_visits
 from steadlib.cli import declare
 from steadlib.cli.console import (
     get_output_width,
@@ -25,6 +24,7 @@ from supervisor.base import clock
 from supervisor.cli.options import send
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.messages import (
+    CheckFleetStatus,
     FleetRevision,
     FleetStatus,
     GetFleet,
@@ -100,7 +100,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     if check and not history:
-        reply = fetch_checked_status(Ring(root))
+        reply = add_visits(send(root, CheckFleetStatus()))
     else:
         reply = send(root, GetFleetStatus())
     require_history(reply.history)

@@ -68,14 +68,20 @@ def judge_host_response(site: PublicSite, host: str, response: Response) -> Obse
 
 
 def judge_dns_response(
-    site: PublicSite, address: str, response: Response, *, is_own: bool, has_front: bool
+    site: PublicSite,
+    address: str,
+    response: Response,
+    *,
+    is_own: bool,
+    has_front: bool,
+    is_certain: bool,
 ) -> Observation | None:
     """Judge the response at an address from DNS. `is_own` says that a host of the site has it."""
     place = f"{site.domain} points to {address}"
     advice = f"point {site.domain} to the hosts, and open their web ports"
     if response.error:
         reason = f"{place}, which fails ({response.error})"
-        return _object(reason, advice, is_certain=not site.is_restricted)
+        return _object(reason, advice, is_certain=is_certain)
     has_own_certificate = bool(site.fingerprint) and response.fingerprint == site.fingerprint
     if not (is_own or has_front or has_own_certificate):
         reason = f"{place}, which responds, but is not known to lead to this fleet"

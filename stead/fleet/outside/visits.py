@@ -81,6 +81,8 @@ class Visits:
     def _visit_by_dns(self, site: PublicSite) -> Results:
         """Visit the addresses that no visit to a host covers. There may be none."""
         requirement = Requirement(Need.VISIT, site.group, topic=site.domain)
+        if "*" in site.domain:
+            return {}
         is_reserved = visitor.is_reserved(site.domain)
         # A developer's own resolver can know a name below `test`, which public DNS never does.
         if is_reserved and not (self._routes and site.domain.endswith(".test")):
@@ -107,8 +109,14 @@ class Visits:
             if not response.error:
                 break
         is_own = any(entrances.hosts[host].address == address for host in site.hosts)
+        is_certain = not (site.is_restricted or visitor.needs_proxy(site.domain))
         return rules.judge_dns_response(
-            site, address, response, is_own=is_own, has_front=entrances.has_front
+            site,
+            address,
+            response,
+            is_own=is_own,
+            has_front=entrances.has_front,
+            is_certain=is_certain,
         )
 
     def _build_url(self, site: PublicSite) -> str:
@@ -136,7 +144,9 @@ class Visits:
         closed = next(filter(None, objections), None)
         for site in sites:
             requirement = Requirement(Need.VISIT, site.group, host, site.domain)
-            if closed is None:
+            if closed is None and "*" in site.domain:
+                results[requirement] = None  # It has no name to request.
+            elif closed is None:
                 response = request(self._routes[host], self._build_url(site))
                 results[requirement] = rules.judge_host_response(site, host, response)
             elif site.domain not in fronted or self._is_in_dns(site, host):
@@ -153,7 +163,9 @@ class Visits:
         if self._entrances.has_front and not self._routes[port.host]:
             return {}
         requirement = Requirement(Need.VISIT, port.group, port.host, f"port {port.port}")
-        objection = self._try_port(port.host, port.port, is_certain=True)
+        objection = self._try_port(
+            port.host, port.port, is_certain=not visitor.needs_proxy(self._routes[port.host])
+        )
         return {requirement: objection and replace(objection, group=port.group)}
 
     def _try_port(self, host: str, port: int, *, is_certain: bool) -> Observation | None:

@@ -407,7 +407,13 @@ class ReleaseFinder:
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         names = tuple(sorted(keys))
-        build = Build(sources=after.key, release=release, keys=names, local_hash=local_hash)
+        build = Build(
+            sources=after.key,
+            release=release,
+            keys=names,
+            local_hash=local_hash,
+            has_ignored_files=bool(local_hash) and not after.is_shipped,
+        )
         if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)

@@ -32,7 +32,7 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
 from builder.plan.private_names import find_exclusion_reason
 from builder.plan.questions import QUESTIONS_FILE
-from builder.source.folder import PRIVATE_REASONS, select_files
+from builder.source.folder import select_files
 from hart.editor_files import is_editor_file
 from hart.image.build_values import locate_files, read_values
 from stead.fleet.plan_source import PlanSource
@@ -87,7 +87,8 @@ class Sources(Struct, frozen=True, kw_only=True):
     def is_source_of(self, build: Build) -> bool:
         """Return whether a recorded release has everything that a build would package now."""
         # A clean clone lacks the ignored files that a build in place writes by itself.
-        ignores_local_files = self.is_shipped or (self.is_built_in_place and not self.local_files)
+        may_lack_them = self.is_built_in_place or not build.has_ignored_files
+        ignores_local_files = self.is_shipped or (may_lack_them and not self.local_files)
         has_local_files = ignores_local_files or build.local_hash == self.local_hash
         return build.sources == self.key and has_local_files
 
@@ -149,8 +150,8 @@ def read_sources(
         path
         for top in scope.named & roots
         for path in _walk_written(top, scope.outputs)
-        if find_exclusion_reason(path.relative_to(top).parts)
-        not in PRIVATE_REASONS  # As in a build.
+        # Credentials stay out of a build, and no service needs a developer's caches or logs.
+        if find_exclusion_reason(path.relative_to(top).parts) is None and path.suffix != ".log"
     }
     base = resolve(source.directory)
     return Sources(

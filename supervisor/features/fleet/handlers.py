@@ -29,10 +29,12 @@ from supervisor.features.fleet import (  # noqa: F401
     publisher,
 )
 from supervisor.features.fleet.core.document import FORMAT
+from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.features.fleet.fleet_view import read_view
 from supervisor.features.fleet.messages import (
     AwaitFleet,
+    CheckFleet,
     CheckFleetStatus,
     FleetState,
     FleetStatus,
@@ -40,6 +42,7 @@ from supervisor.features.fleet.messages import (
     GetFleetStatus,
 )
 from supervisor.features.fleet.verdict import status
+from supervisor.features.fleet.verdict.core.problems import is_failure, is_unmet
 from supervisor.features.fleet.verdict.gathering import list_data_statuses
 from supervisor.features.fleet.waiting import wait_for_revision
 from supervisor.model.spec.spec import ServiceGroup
@@ -74,6 +77,21 @@ async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback)
 @handler()
 async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallback) -> FleetStatus:
     return await status.check_status(host, request, say)
+
+
+@handler()
+async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) -> list[Finding]:
+    reply = await status.check_status(host, CheckFleetStatus(wait_s=request.patience_s), say)
+    return [
+        Finding(
+            Kind.FAILED if is_failure(item) else Kind.BLOCKED,
+            item.text,
+            "the fleet",
+            item.next_step,
+        )
+        for item in reply.problems
+        if is_unmet(item)
+    ]
 
 
 async def wait_for_secret(

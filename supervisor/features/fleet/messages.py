@@ -106,6 +106,13 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     secret_stamps: dict[str, float] = {}
 
 
+class CheckFleet(Request[list[Finding]], tag="fleet checks"):
+    """Return what is not met. The command of Stead 0.5.0 asks this while its hosts are upgraded."""
+
+    required_role = OperatorRole.VIEW
+    patience_s: Duration = 0
+
+
 class FleetStatus(Struct, kw_only=True):
     """What `stead fleet status` shows: a row for each declared group, and all other drift."""
 

@@ -103,6 +103,13 @@ def test_one_closed_port_of_one_host_fails(internet, scheme):
     assert internet.visit(sites=[restricted]) == [("unverified", "web2")]
 
 
+def test_the_ports_of_a_wildcard_site_are_tested(internet):
+    sites = [replace(internet.entrances.sites[0], domain=f"*.{DOMAIN}")]
+    internet.serve(WEB1)
+    internet.serve(WEB2, ["http"])
+    assert internet.visit(sites=sites) == [("failed", "web2")]
+
+
 def test_another_server_on_a_hosts_port_fails(internet):
     internet.serve(WEB1)
     internet.serve(WEB2, is_own=False)

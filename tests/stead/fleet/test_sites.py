@@ -1,12 +1,14 @@
 """`domains` and the final checks. The tests run `stead apply` on a simulated fleet."""
 
 import json
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 
 from stead.fleet.implied.complete import Completion
-from supervisor.features.fleet.verdict import listeners
+from supervisor.base import clock
+from supervisor.features.fleet.verdict import listeners, site_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -228,6 +230,14 @@ def test_a_site_that_rejects_its_requests_fails_the_apply_and_the_status(fleet, 
     assert check(fleet) == 12
     apply(fleet, build_file(tables, "check-home-page = false\n", routes), "--yes")
     assert check(fleet) == 0
+
+
+def test_an_expired_certificate_fails_the_apply_and_the_status(fleet):
+    apply(fleet, build_file(), "--yes")
+    next_year = SimpleNamespace(wall=lambda: clock.wall() + 365 * 86_400)
+    with patch.object(site_checks, "clock", next_year):
+        apply(fleet, build_file(), code=11)
+        assert check(fleet) == 12
 
 
 def test_the_advice_for_status_400_names_the_variable_that_stead_has_set(fleet):

@@ -79,6 +79,7 @@ def test_a_firewall_between_two_hosts_fails_every_view_until_it_opens(fleet, por
     assert list_unmet(fleet, 12) == [("bind", client, server, "h1")]
     assert [item["kind"] for item in failures.list_problems(fleet.hosts[1])] == ["no connection"]
     assert list_incidents(fleet) == [(client, "h1")]
+    assert len(fleet.hosts[0].send_command("fleet checks")) == 1  # As the command of 0.5.0 asks.
 
     fleet.closed_ports.clear()
     fleet.wait(10)
@@ -157,6 +158,11 @@ def test_a_failed_job_fails_the_apply_until_the_job_is_changed(fleet):
     assert "no such table" in apply(fleet, FILE + job, code=11).stderr
     apply(fleet, FILE + job + '[config."report.default"]\nword = "repaired"\n', "--yes")
     assert list_unmet(fleet, 12) == []  # The incident lasts until the next run.
+
+
+def test_a_job_with_a_leader_needs_no_running_member(fleet):
+    job = '[service.report]\nident = "t/db"\nroles = ["web"]\nevery = "6h"\ntopology = "leader"\n'
+    apply(fleet, FILE + job, "--yes")
 
 
 def test_a_service_that_keeps_crashing_is_no_success_between_its_crashes(fleet):

@@ -106,6 +106,7 @@ class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
     release: str
     keys: tuple[str, ...]  # The names of the keys that have signed it and its dependencies.
     local_hash: str = ""  # The hash of the inputs that may differ between clones of one commit.
+    has_ignored_files: bool = False  # Whether it is known to have files that Git ignores.
 
 
 class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -33,7 +33,7 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
     met = [item for item, result in verdict.results.items() if not isinstance(result, Observation)]
     site_hosts: dict[tuple[str, str], list[str]] = {}
     for requirement in met:
-        if requirement.need is Need.SITE and "*" not in requirement.topic:
+        if requirement.need is Need.SITE:
             site_hosts.setdefault((requirement.group, requirement.topic), []).append(
                 requirement.host
             )

@@ -12,9 +12,10 @@ from msgspec import Struct
 from hart.metafiles import port_number
 from hart.runtime.allowed_hosts import suggest_separator
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.features.certificates.core.documents import list_requests
 from supervisor.features.certificates.messages import CertificateRow
-from supervisor.features.certificates.status import build_certificate_rows
+from supervisor.features.certificates.status import build_certificate_rows, get_request
 from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.features.fleet.core.outcome import Finding, Kind
@@ -86,9 +87,16 @@ class SiteChecks:
         return findings
 
     def _check_certificate(self, site: Site, certificate: CertificateRow | None) -> list[Finding]:
-        """Report a missing certificate. A failing renewal is an incident of its own."""
+        """Report a missing or expired certificate. A failing renewal is an incident of its own."""
+        if certificate is not None:
+            expires_at = get_request(self._host, certificate.group, certificate.name).expires_at
+            if expires_at > clock.wall():
+                return []
+            text = f"the certificate for {site.domain} has expired: {certificate.state}"
+            advice = certificate.next_step or f"stead certificate list {certificate.group}"
+            return [Finding(Kind.FAILED, text, "", advice)]
         is_declared = site.domain in site.settings.domains
-        if certificate is not None or not is_declared or self._declaration.certificates == "none":
+        if not is_declared or self._declaration.certificates == "none":
             return []
         request = self._certificates.get(site.domain)
         if not (problem := describe_certificate_problem(site.domain, request)):

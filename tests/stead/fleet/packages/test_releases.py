@@ -104,7 +104,7 @@ def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatc
     assert {step.subject for step in finder.run().steps} == {FIRST, SECOND}
 
 
-def plan_with_ignored_files(monkeypatch, built_with, present, **fields):
+def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, **fields):
     built, now = (
         Sources(files={}, settings={}, local_files=files, **fields)
         for files in (built_with, present)
@@ -112,7 +112,13 @@ def plan_with_ignored_files(monkeypatch, built_with, present, **fields):
     monkeypatch.setattr(sources, "read_sources", lambda *_: now)
     fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=())
     state, ring = MagicMock(), MagicMock()
-    build = Build(sources=built.key, release=FIRST, keys=(), local_hash=built.local_hash)
+    build = Build(
+        sources=built.key,
+        release=FIRST,
+        keys=(),
+        local_hash=built.local_hash,
+        has_ignored_files=is_known,
+    )
     state.fleet.declaration = Declaration(builds=(build,))
     ring.send.return_value = []  # The depot has the release.
     fleet.origin = "shop"
@@ -132,3 +138,5 @@ def test_a_clone_without_the_build_output_does_not_replace_the_release(monkeypat
     with pytest.raises(ConflictError):
         plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {})
     assert not plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {}, is_built_in_place=True)
+    # Stead 0.5.0 also counted files that are never packaged, such as `.env`.
+    assert not plan_with_ignored_files(monkeypatch, {".env": "old"}, {}, is_known=False)

@@ -132,12 +132,14 @@ def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone
     write(clone / "app/main.py", "")
     clean = read(clone)
     write(clone / "app/node_modules/left.log", "")
-    write(clone / ".git/info/exclude", ".env\n")
+    write(clone / ".git/info/exclude", ".env\n.pytest_cache\nbundle.js\n")
+    write(clone / "app/.pytest_cache/lastfailed", "")
+    write(clone / "app/server.log", "")
     write(clone / "app/.env", "KEY=private")  # A build removes it from the package.
     assert not read(clone).local_hash
-    write(clone / "app/bundle.log", "first")
+    write(clone / "app/bundle.js", "first")
     first = read(clone)
-    write(clone / "app/bundle.log", "second")
+    write(clone / "app/bundle.js", "second")
     assert clean.key == first.key == read(clone).key
     assert len({clean.local_hash, first.local_hash, read(clone).local_hash}) == 3
 

@@ -315,7 +315,8 @@ class Observer:
             if symptom.kind is IncidentKind.HOST_LOST or is_known_backup:
                 continue
             # The hosts are still trying to obtain it. A site without one fails its own check.
-            if symptom.kind is IncidentKind.CERTIFICATE and symptom.report_after_s:
+            is_new = self._evidence.now - symptom.failure.since < symptom.report_after_s
+            if symptom.kind is IncidentKind.CERTIFICATE and is_new:
                 continue
             if symptom.level is Level.FAILED:
                 observation = self._observe_incident(symptom)

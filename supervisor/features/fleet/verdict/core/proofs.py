@@ -41,7 +41,7 @@ class Prover:
             case Need.SERVICE:
                 is_met = self._is_in_declared_state(group, self._hosts[requirement.host])
             case Need.LEADER:
-                is_met = evidence.census.leader(group) is not None
+                is_met = group in evidence.census.leaders  # A job has no members between runs.
             case Need.SECRET:
                 is_met = evidence.secrets.get(f"{group}:{requirement.topic}") is SecretState.IN_USE
             case Need.DEPOT:
