@@ -62,6 +62,8 @@ class Laptop:
             **git_env,
             **stead_env,
             "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}",
+            "PYTHONPATH": str(Path(__file__).with_name("visiting")),
+            "LAB_NETWORK": str(lab.network),
         }
         self.all_output = ""  # The output of all commands so far.
         self.uses_cached_servers = False
@@ -81,6 +83,7 @@ class Laptop:
         """Run later commands inside the lab's network, where no package index is reachable."""
         self._program = [*self.lab.nsenter, forked.STEAD]
         self.env["no_proxy"] = self.env["NO_PROXY"] = "*"
+        self.env.pop("PYTHONPATH", None)
         return self
 
     def create(self, application: str, extra_settings: str = "", *, name: str = "") -> Laptop:
