@@ -45,7 +45,7 @@ from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.model.lifecycle.state import StateMachine
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.private_network import NETWORK_SERVICE
-from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec
+from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec, Topology
 from supervisor.model.storage.record_store import RecordStore
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
@@ -368,6 +368,11 @@ class Service:
             and not self.overlap.has_old_instance
             and self.are_extra_processes_down
         )
+
+    @property
+    def is_standby(self) -> bool:
+        """Whether the service has the leader topology, and this member does not lead."""
+        return self.spec.topology is Topology.LEADER and not self.handover.is_leader
 
     @property
     def is_idle(self) -> bool:

@@ -42,6 +42,7 @@ from supervisor.cluster.rollout.core.transitions import differs_only_in_reason
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.cluster.rollout.left_out import PermitWatch
 from supervisor.cluster.rollout.observed import ObservedRollouts
+from supervisor.cluster.rollout.port_gate import PortGate
 from supervisor.cluster.rollout.preparation import RolloutPreparation
 from supervisor.cluster.rollout.traffic_watch import TrafficWatch
 from supervisor.gossip.messages import MemberId
@@ -117,6 +118,8 @@ class LocalMember:
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
         self._gate: TrafficGate | None = None
+        self._port_gate: PortGate | None = None
+        self._has_stepped_down = False  # Whether it gave up the leadership for the current step.
         self._watch: TrafficWatch | None = None
         self.permit_watch = PermitWatch()
         self.step_down = LeaderStepDown()
@@ -251,6 +254,31 @@ class LocalMember:
                 get_remaining_period_s=lambda: self._measure_remaining_period(clock.now()),
                 list_base_members=self._list_base_members,
             )
+
+    def _open_port_gate(self, service: Service) -> None:
+        """Begin to check the service's port, as long as the old instance can be inspected."""
+        is_updated = self.local_state.target.matches(self.get_running_state())
+        if self._port_gate is None and not is_updated and not self._restarts_base:
+            self._port_gate = PortGate(
+                self.host,
+                service,
+                self.local_state.policy,
+                is_update_running=self._is_update_running,
+                has_stepped_down=self._has_stepped_down,
+            )
+
+    def _list_gates(self) -> list[PortGate | TrafficGate]:
+        return [gate for gate in (self._port_gate, self._gate) if gate is not None]
+
+    def _get_gate_failure(self) -> str:
+        """Return why a gate fails the update. A wrong port is the cause of failed requests."""
+        failure = next((gate.failure for gate in self._list_gates() if gate.failure), "")
+        if failure and self._port_gate is not None:
+            return self._port_gate.problem or failure
+        return failure
+
+    def _describe_gate_wait(self) -> str:
+        return next((gate.wait_reason for gate in self._list_gates() if gate.wait_reason), "")
 
     def _list_base_members(self) -> list[str]:
         return [
@@ -422,6 +450,7 @@ class LocalMember:
         if service is not None and rollout is not None:
             self._open_watch(service, rollout)
         if service is not None and is_switching:
+            self._open_port_gate(service)
             self._open_gate(service)
         if self._gate is not None:
             self._limit_gate(self._gate, now)
@@ -431,7 +460,7 @@ class LocalMember:
         preparation = self._get_preparation_for(rollout)
         failure, gate = self.failure_reason, self._gate
         if not failure and service is not None and is_switching:
-            failure = service.reconfiguration.last_error or (gate.failure if gate else "")
+            failure = service.reconfiguration.last_error or self._get_gate_failure()
         if service is not None and service.release_hook.is_in_progress:
             # A migration may outlast the deadline and must not be killed for doing so.
             self._restart_deadline(now)
@@ -454,9 +483,9 @@ class LocalMember:
             served_s=served_s,
             warmed_s=warmed_s,
             held_s=gate.held_s if gate is not None else 0.0,
-            lacks_baseline=gate is not None and not gate.has_baseline,
+            lacks_baseline=not all(item.has_baseline for item in self._list_gates()),
             is_checking_traffic=gate is not None and gate.is_checking,
-            traffic_wait=gate.wait_reason if gate is not None else "",
+            traffic_wait=self._describe_gate_wait(),
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
             is_leader=is_leader,
@@ -636,9 +665,10 @@ class LocalMember:
             return preparation.waiting_for if preparation is not None else ""
         if service is None:
             return ""
-        gate = self._gate
-        if gate is not None and gate.wait_reason and service.overlap.awaits_handover:
-            return gate.wait_reason
+        if self._port_gate is not None and self._port_gate.problem:
+            return self._port_gate.problem
+        if (gate_wait := self._describe_gate_wait()) and service.overlap.awaits_handover:
+            return gate_wait
         if service.serving and service.overlap.serving_old_run is None:
             starting = ", ".join(
                 f"process {process.name} is {process.machine.state}"
@@ -718,12 +748,13 @@ class LocalMember:
         if local_state.report.step is not self.local_state.report.step:
             self._restart_deadline(clock.now())
             self.forget_observations()
+            self._has_stepped_down = self.step_down.has_begun
             self.step_down.reset()
             self._restarts_base = False
-            if self._gate is not None:
-                is_rolling_back = local_state.report.step in ACTIVE_STEPS
-                self._gate.close(is_approved=not is_rolling_back)
-                self._gate = None
+            is_rolling_back = local_state.report.step in ACTIVE_STEPS
+            for gate in self._list_gates():
+                gate.close(is_approved=not is_rolling_back)
+            self._gate = self._port_gate = None
         old, new = self.local_state.report, local_state.report
         if (old.rollout_id, old.attempt) != (new.rollout_id, new.attempt):
             self._close_watch()
@@ -747,17 +778,17 @@ class LeaderStepDown:
     """One attempt to hand over before a switch. A failed election only delays the switch."""
 
     def __init__(self) -> None:
-        self._has_begun = False
+        self.has_begun = False
 
     def reset(self) -> None:
-        self._has_begun = False
+        self.has_begun = False
 
     def advance(self, service: Service, destination: RolloutTarget, spec: ServiceSpec) -> str:
         """Step down if the switch will stop a leader, and return why the switch must wait."""
         handover = service.handover
-        if not self._has_begun and handover.is_leader and _restarts(service, destination, spec):
-            self._has_begun = handover.begin("a rollout restarts the service")
-        return "handing over the leadership" if self._has_begun and handover.is_in_progress else ""
+        if not self.has_begun and handover.is_leader and _restarts(service, destination, spec):
+            self.has_begun = handover.begin("a rollout restarts the service")
+        return "handing over the leadership" if self.has_begun and handover.is_in_progress else ""
 
 
 def await_clients(service: Service, destination: RolloutTarget, spec: ServiceSpec) -> str:

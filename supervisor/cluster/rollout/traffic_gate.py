@@ -98,7 +98,7 @@ class TrafficGate:
         self._is_inconclusive = False
         self.held_s = 0.0  # How long the checks have delayed the handover to the new instance.
         if policy.traffic_check is not TrafficCheck.OFF:
-            service.overlap.hold_handover()
+            service.overlap.hold_handover(self)
         self._task = service.error_boundary.spawn(self._run, "traffic check")
 
     @property
@@ -112,7 +112,7 @@ class TrafficGate:
         """Stop checking. A new instance that is not approved never replaces the old one."""
         self._task.cancel()
         self._service.published.set_split(None)
-        self._service.overlap.release_handover(is_approved=is_approved)
+        self._service.overlap.release_handover(self, is_approved=is_approved)
 
     def give_up(self) -> None:
         """End the checks with the responses so far, because the deadline of the turn is near."""
@@ -131,7 +131,7 @@ class TrafficGate:
             self.has_baseline = True
             self._failure = await self._check_responses_until_decided()
             if not self.failure:
-                self._service.overlap.release_handover(is_approved=True)
+                self._service.overlap.release_handover(self, is_approved=True)
                 self._failure = await self._check_counter()
         self._finish()
 
@@ -164,7 +164,7 @@ class TrafficGate:
         if self._watch is not None:
             self._watch.end_split()
         if not self.failure:
-            self._service.overlap.release_handover(is_approved=True)
+            self._service.overlap.release_handover(self, is_approved=True)
         self._set_wait_reason("")
 
     def _warn(self, message: str) -> None:

@@ -166,27 +166,39 @@ def _find_port_user(
 
 def is_free(port: int) -> bool:
     """Return whether no process on this host is listening on the port."""
-    return not _find_listeners(port)
+    return not find_listeners(port)
 
 
 def is_open(port: int) -> bool:
     """Return whether any process has the port open for TCP or UDP. Run this in a thread."""
-    return bool(_find_listeners(port) or _find_listeners(port, "udp"))
+    return bool(find_listeners(port) or find_listeners(port, "udp"))
 
 
 def _find_sockets(host: str, port: int) -> set[str]:
     """Return the sockets that listen at an address, as /proc shows their descriptors."""
-    listeners = _find_listeners(port)
+    listeners = find_listeners(port)
     if host == ANY_HOST:
-        listeners += _find_listeners(port, "udp")
+        listeners += find_listeners(port, "udp")
         inodes = frozenset(listener.inode for listener in listeners)
     else:
         inodes = find_accepting_sockets(listeners, host)
     return {f"socket:[{inode}]" for inode in inodes}
 
 
-def _find_listeners(port: int, protocol: str = "tcp") -> list[Listener]:
+def find_listeners(port: int, protocol: str = "tcp") -> list[Listener]:
     return [listener for listener in read_listeners(protocol) if listener.port == port]
+
+
+def find_own_listeners(port: int, pid: int, start_id: str) -> list[Listener]:
+    """Return the TCP sockets on which an instance listens at a port. Run this in a thread."""
+    by_target = {f"socket:[{listener.inode}]": listener for listener in find_listeners(port)}
+    unclaimed = set(by_target)
+    for own_pid in iter_instance_pids(pid, start_id):
+        with suppress(OSError):
+            unclaimed.difference_update(target for target, _ in procfs.iter_sockets(own_pid))
+        if not unclaimed:
+            break
+    return [listener for target, listener in by_target.items() if target not in unclaimed]
 
 
 def _find_descriptor(pid: int, sockets: set[str]) -> tuple[str, str] | None:

@@ -103,7 +103,7 @@ class Overlap(ServicePart):
         self._new_has_traffic = False  # Whether the new instance has been given traffic.
         # Whether the new instance has been assigned a name and is being started.
         self._is_starting = False
-        self._is_handover_held = False
+        self._handover_holders: set[object] = set()  # The checks that have yet to approve.
         self._lock = asyncio.Lock()
         self.failed_hook = ""  # The hook in which the last new instance failed, if any.
         self.rollback_reason = ""
@@ -356,20 +356,22 @@ class Overlap(ServicePart):
             and not self._old_machine.is_new_instance_withdrawn
         )
 
-    def hold_handover(self) -> None:
+    def hold_handover(self, holder: object) -> None:
         """Keep the requests with the old instance, apart from those of a traffic split."""
-        self._is_handover_held = True
+        self._handover_holders.add(holder)
 
-    def release_handover(self, *, is_approved: bool) -> None:
-        """End the hold. A new instance that is not approved never takes over."""
+    def release_handover(self, holder: object, *, is_approved: bool) -> None:
+        """End a hold. A new instance that is not approved never takes over."""
+        if holder not in self._handover_holders:
+            return
         if not is_approved:
             self._withdraw_held_instance()
-        self._is_handover_held = False
+        self._handover_holders.remove(holder)
         self._service.host.changed.notify_all()
 
     def _withdraw_held_instance(self) -> None:
-        is_held = self._is_handover_held and self._old_machine.state is OldInstanceState.SERVING
-        if is_held and self.is_old_available and self._service.machine.serving:
+        is_old_serving = self._old_machine.state is OldInstanceState.SERVING
+        if is_old_serving and self.is_old_available and self._service.machine.serving:
             self._old_machine.switch_back(withdraw_new_instance=True)
             self._new_has_traffic = True  # It must finish the requests of a traffic split.
 
@@ -746,7 +748,7 @@ class Overlap(ServicePart):
             has_ended=machine.state is ServiceState.DOWN,
             needs_old_stopped=self._must_stop_first,
             propagation_s=service.host.ring.propagation_s,
-            is_held=self._is_handover_held,
+            is_held=bool(self._handover_holders),
         )
 
     async def _drive_old_instance(self, run: ServiceRun) -> None:

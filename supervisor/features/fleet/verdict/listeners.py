@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final
 
 from msgspec import Struct
 
@@ -13,12 +12,14 @@ from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.gossip.discovery.names import normalize_ip
 from supervisor.holder import sock_diag
 from supervisor.model.groups.web_table import choose_web_port
+from supervisor.model.listening import (
+    LISTEN_EVERYWHERE,
+    is_loopback_only,
+    list_published_ports,
+)
 from supervisor.model.settings import format_listen_address
-from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.disclosure import parse_port
 from supervisor.service.instance import Service
-
-LISTEN_EVERYWHERE: Final = "let it listen on all addresses, such as 0.0.0.0"
 
 
 class Listeners(Struct, frozen=True, kw_only=True):
@@ -32,7 +33,7 @@ class Listeners(Struct, frozen=True, kw_only=True):
 
     def is_private(self, port: int) -> bool:
         """Return whether a port is open, but only on loopback."""
-        return port in self.tcp and all(map(is_loopback, self.tcp[port]))
+        return is_loopback_only(self.tcp.get(port, ()))
 
 
 def read_listeners() -> Listeners:
@@ -59,8 +60,7 @@ def list_idle_ports(services: Iterable[Service], listeners: Listeners) -> tuple[
             continue
         needed = {choose_web_port(member.exports), *(item.port for item in service.spec.publish)}
         exported = set(filter(None, map(parse_port, member.exports.values())))
-        is_standby = service.spec.topology is Topology.LEADER and not service.handover.is_leader
-        optional = exported | needed if is_standby else exported - needed
+        optional = exported | needed if service.is_standby else exported - needed
         idle |= (optional | (needed & listeners.udp)) - listeners.tcp.keys()
     return tuple(sorted(idle - {0}))
 
@@ -76,9 +76,7 @@ def check_addresses(service: Service, listeners: Listeners) -> Iterator[Finding]
         address = format_listen_address((addresses[0], main_port))
         text = f"it listens only on {address}, but the reverse proxy connects to 127.0.0.1"
         yield Finding(Kind.FAILED, text, "", LISTEN_EVERYWHERE)
-    networks = (item for item in service.spec.publish if not item.is_group)
-    outside = (item for item in networks if not is_loopback(item.source.partition("/")[0]))
-    for port in sorted({item.port or main_port for item in outside}):
+    for port in sorted(list_published_ports(service.spec, main_port)):
         if listeners.is_private(port):
             address = format_listen_address((listeners.tcp[port][0], port))
             text = f"it listens only on {address}, so the clients in publish cannot connect"

@@ -16,7 +16,13 @@ import pytest
 
 from steadlib.linux import procfs
 from supervisor.model.lifecycle.port_owner import Owner
-from supervisor.service.run.port_owner_lookup import FoundOwner, PortOwnerLookup, search
+from supervisor.service.run.port_owner_lookup import (
+    FoundOwner,
+    PortOwnerLookup,
+    find_listeners,
+    find_own_listeners,
+    search,
+)
 
 LISTENS = """
 import os, socket, sys
@@ -155,3 +161,13 @@ async def test_unknown_owner_is_cached_after_minimum_uptime(
     # A new start ID invalidates the cached result.
     await lookup.look_up(("127.0.0.1", 1), 1, "another start", service_pids=(), has_min_uptime=True)
     assert len(searches) == 2
+
+
+@pytest.mark.parametrize("program", [LISTENS + WAITS, LISTENS + FORKS + WAITS])
+def test_an_instance_owns_only_its_own_socket_on_a_shared_port(program: str) -> None:
+    with (
+        run_server(program, "old") as (pid, port),
+        run_server(LISTENS + WAITS, "new", "127.0.0.2", port),
+    ):
+        assert len(find_listeners(port)) == 2
+        assert [item.host for item in find_own_listeners(port, pid, "old")] == ["127.0.0.1"]

@@ -40,6 +40,7 @@ from supervisor.ring import own_address
 from supervisor.ring.addresses import Network
 from supervisor.service import site_probe
 from supervisor.service.depot.depot_access import Depots
+from supervisor.service.run import port_owner_lookup
 from tests.support.sim.fleet import aws
 from tests.support.sim.fleet.caches import cache_repeated_work
 from tests.support.sim.fleet.host import SupervisorLoop
@@ -162,6 +163,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "run_command": run_system_command,
         },
         listeners: {"read_listeners": listeners.Listeners},
+        port_owner_lookup: {"find_own_listeners": lambda *_: []},
         site_probe: {"try_connection": try_connection},
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
