@@ -57,6 +57,8 @@ TRIVIAL_COMMAND = re.compile(r"#|(?:echo|printf|exit|true|touch)\b")
 PACKAGED_CHECKS = "tests/checks.toml"  # The check file that is included in the package.
 # Captures 8080 in "http://127.0.0.1:8080/up".
 PORT_IN_ADDRESS = re.compile(r":([0-9]{1,5})(?=[/?#]|\Z)")
+# Matches the IP address of any host, and the port that a member of a group exports.
+ADDRESS_OR_PORT = re.compile(r"(?:[\w-]+\.)*sys\.ip|(?:[\w-]+\.)+cfg\.(?:[\w-]+[_-])?port")
 HOOKS = (
     "install", "uninstall", "init", "release", "run", "post-run", "health-check", "ready",
     "reconfigure", "suitability", "file-updated", "lb-in", "lb-out", "pre-stop", "drained",
@@ -421,7 +423,7 @@ def check_templates(
             )
         findings += _check_leader_guards(text, file)
         if is_hook:
-            findings += check_shell_code(text, file)
+            findings += check_shell_code(text, file, config)
     return findings
 
 
@@ -501,7 +503,17 @@ def _check_leader_guards(text: str, file: str) -> list[PlanFinding]:
     ]
 
 
-def check_shell_code(text: str, file: str) -> list[PlanFinding]:
+def _is_single_word(tag: str, defaults: Mapping[str, object]) -> bool:
+    """Return whether a tag outputs an IP address, a member's port, a number or a boolean."""
+    path = tag.strip("{}~& \t\n")
+    if path.startswith("cfg."):
+        return isinstance(get_dotted_key(defaults, path.removeprefix("cfg.")), int | float)
+    return ADDRESS_OR_PORT.fullmatch(path) is not None
+
+
+def check_shell_code(
+    text: str, file: str, defaults: Mapping[str, object] | None = None
+) -> list[PlanFinding]:
     """Warn about a run hook that backgrounds its program, and about unquoted template values."""
     findings: list[PlanFinding] = []
     is_run_hook = file.startswith("hooks/run") or file.endswith("] run")
@@ -512,6 +524,8 @@ def check_shell_code(text: str, file: str) -> list[PlanFinding]:
         )
         findings.append(make_warning(file, message, line))
     for unquoted in unquoted_in_shell(text, name=file):
+        if _is_single_word(unquoted.expression, defaults or {}):
+            continue
         message = (
             f"{unquoted.expression} is not quoted for the shell: "
             "a value that contains a space or $ will break the command"

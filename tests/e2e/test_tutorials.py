@@ -23,7 +23,7 @@ TUTORIALS = sorted(
     {*(PROJECT / "docs" / "tutorials").glob("*.md")} - {FLEET_TUTORIAL, OWN_HOSTS_TUTORIAL}
 )
 # That tutorial shows what Stead says about an unedited plan and about Habitat's order of commands.
-HABITAT_WARNINGS = ("is not quoted for the shell", "python3 (for hooks/run)", "has no services yet")
+HABITAT_WARNINGS = ("python3 (for hooks/run)", "has no services yet")
 
 
 def test_output_comparison_reports_missing_lines() -> None:

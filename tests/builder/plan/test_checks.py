@@ -219,6 +219,28 @@ def test_unquoted_value_in_probe_command_is_a_warning() -> None:
     assert unquoted.startswith("plan.toml [service.ready]:1: {{cfg.host}} is not quoted")
 
 
+@pytest.mark.parametrize(
+    ("tag", "is_reported"),
+    [
+        ("{{sys.ip}}", False),
+        ("{{cfg.port}}", False),
+        ("{{cfg.pool.size}}", False),
+        ("{{bind.api.first.sys.ip}}", False),
+        ("{{bind.api.first.cfg.port}}", False),
+        ("{{bind.api.first.cfg.admin_port}}", False),
+        ("{{bind.api.first.cfg.transport}}", True),
+        ("{{cfg.admin_port}}", True),
+        ("{{cfg.pool}}", True),
+        ("'{{sh cfg.port}}'", True),
+    ],
+)
+def test_a_value_that_cannot_contain_a_space_needs_no_quotes(tag: str, is_reported: bool) -> None:
+    plan = replace(PLAN, service=Service(run=f"web {tag}"))
+    files = make_plan_files(default="port = 80\nadmin_port = 'none'\npool.size = 4")
+    warnings = filter_messages(check_plan_directory(plan, files, strict=True), Severity.WARNING)
+    assert any("is not quoted" in warning for warning in warnings) == is_reported
+
+
 def test_unguarded_leader_reference_is_a_warning() -> None:
     findings = check_plan_directory(
         PLAN, make_plan_files(config={"a": "x\nmaster = {{svc.leader.sys.ip}}\n"}), strict=True
