@@ -96,6 +96,7 @@ from supervisor.features.notifications.message import (
     URL_SECRET_NAME,
 )
 from supervisor.model.backups.tasks import NewestBackup
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import (
     SPEC_KEYS,
     ServiceGroup,
@@ -635,27 +636,45 @@ def find_large_tables(fleet: FleetFile) -> Iterator[LimitError]:
             )
 
 
-def find_role_errors(fleet: FleetFile) -> Iterator[FormatError]:
-    """Yield an error for each role that is only used or only assigned, as after a typo."""
+def list_role_uses(fleet: FleetFile) -> dict[str, set[str]]:
+    """Return the roles by table, without those that the proxy and the secrets take over."""
     uses = {
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()
     }
+    proxy_place = f"[service.{WEB_SERVER}]"
+    derived = {proxy_place: uses.pop(proxy_place, set())}
     for name, secret in fleet.secrets.items():
-        uses[f"[secret.{name}]"] = {
+        derived[f"[secret.{name}]"] = {
             role for key in secret.keys if key.group != SECRETS_GROUP for role in key.roles
         }
+    named = set[str]().union(*uses.values())
+    return uses | {place: roles - named for place, roles in derived.items()}
+
+
+def find_role_errors(fleet: FleetFile) -> Iterator[FormatError]:
+    """Yield an error for each role that is only used or only assigned, as after a typo.
+
+    Two such roles that resemble each other are one mistake, and either may be the misspelled one.
+    """
+    uses = list_role_uses(fleet)
     assigned = {*fleet.roles}.union(*fleet.hosts.values())
+    used = {DEPOT_ROLE, *fleet.roles}.union(*uses.values())
+    unused = assigned - used
+    reported: set[str] = set()
     for place, roles in uses.items():
         for role in sorted(roles - assigned):
-            yield FormatError(
-                f"{fleet.source} {place}",
-                f"no host has the role {role!r}{did_you_mean(role, assigned)}",
-                next=f"assign it in [hosts], or add [role.{role}] if hosts claim it themselves",
-            )
-    used = {DEPOT_ROLE, *fleet.roles}.union(*uses.values())
+            cause = f"no host has the role {role!r}"
+            if similar := find_nearest(role, unused):
+                reported.add(similar)
+                cause += f", and no service has the role {similar!r} from [hosts]"
+                remedy = "use the same spelling in both places"
+            else:
+                cause += did_you_mean(role, assigned)
+                remedy = f"assign it in [hosts], or add [role.{role}] if hosts claim it themselves"
+            yield FormatError(f"{fleet.source} {place}", cause, next=remedy)
     for host, held in fleet.hosts.items():
-        for role in sorted({*held} - used):
+        for role in sorted(unused.intersection(held) - reported):
             yield FormatError(
                 f"{fleet.source} [hosts] {host}",
                 f"no service has the role {role!r}{did_you_mean(role, used)}",

@@ -27,6 +27,21 @@ def test_electors_and_readers_default_to_the_roles_of_the_service(tmp_path):
     assert [key.roles for key in fleet.secrets["shop_password"].keys] == [("db",), ("web",)]
 
 
+@pytest.mark.parametrize(("host_role", "service_role"), [("web", "wbe"), ("wbe", "web")])
+def test_a_misspelled_role_is_one_mistake(tmp_path, host_role, service_role):
+    """The proxy and the secret take over the service's roles, and must not repeat the error."""
+    text = f"""
+        hosts = {{ h1 = ["{host_role}"], h2 = ["{host_role}"] }}
+        secret.token = {{ keys = ["site.default:token"], generate = true }}
+        service.site = {{ ident = "t/site", roles = ["{service_role}"], domains = ["example.org"] }}
+    """
+    with pytest.raises(InputError) as caught:
+        parse(tmp_path, text)
+    assert caught.value.thing.endswith("[service.site]")
+    assert "mistakes" not in caught.value.data
+    assert all(role in caught.value.cause for role in ("web", "wbe"))
+
+
 def test_a_file_without_roles_is_a_host_file():
     assert not is_fleet_file({"service": {"web": {"ident": "t/web"}}, "secret": {}})
     assert is_fleet_file({"service": {"web": {"roles": []}}})
