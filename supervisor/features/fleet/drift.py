@@ -141,27 +141,38 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
         text = f"the configuration differs from the file's version {version}"
         yield Finding(Kind.MANUAL, text, group, "apply the file again")
     elif comparison.standing is Standing.UNDONE:
+        culprit = ""
         if change is not None and progress is not None and change.has_failed:
-            text = _describe_failed_step(change, progress)
+            culprit = _find_culprit(change, progress)
+            text = _describe_failed_step(progress, culprit)
         # Only hosts with Stead 0.4.0 publish rejections, when they undo a spec.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
             text = f"was rolled back: {reason}"
         else:
             text = f"was rolled back from the file's version {version}"
-        yield Finding(Kind.UNDONE, text, group, RETRY_HINT, is_about_config)
+        service = ServiceGroup.parse(culprit or group).service
+        next_step = f"stead logs {service}; then {RETRY_HINT}"
+        yield Finding(Kind.UNDONE, text, group, next_step, is_about_config)
 
 
-def _describe_failed_step(change: ChangeProgress, progress: StepProgress) -> str:
+def _find_culprit(change: ChangeProgress, progress: StepProgress) -> str:
+    """Return the group whose failure has undone a step, or "" if it is not known."""
     cause = change.describe_failure()  # It starts with the name of the group that has failed.
     # A step that may not return is never cancelled, so its reason is its own.
     has_own_reason = not progress.step.may_return and bool(progress.reason)
-    if has_own_reason or cause.startswith(f"{progress.step.group} "):
+    if has_own_reason:
+        return progress.step.group
+    groups = (other.step.group for other in change.steps)
+    return next((group for group in groups if cause.startswith(f"{group} ")), "")
+
+
+def _describe_failed_step(progress: StepProgress, culprit: str) -> str:
+    if culprit == progress.step.group:
         return f"was rolled back: {progress.reason}"
-    culprit = cause.partition(" ")[0]
     # A step `is_ahead` if an unfinished earlier change had already changed the group.
     has_begun = progress.state is not StepState.WAITING or progress.step.is_ahead
     outcome_text = "was rolled back" if has_begun else "was not changed"
-    return f"{outcome_text}, because {culprit} has failed"
+    return f"{outcome_text}, because {culprit or 'another group'} has failed"
 
 
 def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:

@@ -168,6 +168,7 @@ def test_a_failed_migration_names_its_cause_and_a_log_that_has_its_output(fleet)
     result = apply(fleet, build_file(declare("web", ident=bad)), code=11)
     assert "db.errors.NoColumn: price" in result.stderr
     assert "stead logs web --failed" in result.stderr
+    assert "next: stead logs web" in result.stderr
     logs = [host.stead("svc", "logs", "web", "--failed").stdout for host in fleet.hosts]
     assert "HINT: add it" in "".join(logs)
 
