@@ -128,10 +128,12 @@ def _list_unchanged_needs(fleet: FleetFile, state: RingState) -> dict[str, Packa
 
 def _predict_verdict(group: str, draft: GroupDraft, prediction: Prediction) -> GroupVerdict:
     """Check a draft as a host would, except for missing keys, which a host may have by itself."""
+    from supervisor.features.fleet.release_settings import reject_draft  # Few commands need it.
+
     release = prediction.settings
     try:
         config = release.convert(loads(draft.config, thing=group))
         problems = [item for item in release.list_problems(config) if not item.is_missing]
         return release.judge(group, draft, config, problems)
     except (InputError, UsageError) as error:
-        return GroupVerdict(config=draft.config, error=error.cause)
+        return reject_draft(draft, error)

@@ -8,7 +8,8 @@ A request has a size limit that the configurations of a large fleet exceed, so t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import json
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from stead.fleet.fleet_file import FleetFile
@@ -75,4 +76,16 @@ def find_invalid_groups(
             if draft.config or not draft.spec:
                 tables.append(f'[config."{group}"]')
             place = f"{fleet.source} {' with '.join(tables)}"
-            yield ConfigError(place, error, next="correct the file and apply it again")
+            remedy = "correct the file and apply it again"
+            if missing_binds := verdicts[group].missing_binds:
+                remedy = _suggest_binds(fleet, group.partition(".")[0], missing_binds)
+            yield ConfigError(place, error, next=remedy)
+
+
+def _suggest_binds(fleet: FleetFile, service: str, missing_binds: Sequence[str]) -> str:
+    """Show a service's complete `binds` line. A bind is assumed to mean the service of its name."""
+    present = [str(bind) for bind in fleet.services[service].spec.binds]
+    groups = {name: str(entry.spec.service_group) for name, entry in fleet.services.items()}
+    added = [f"{name}:{groups.get(name, 'SERVICE.GROUP')}" for name in missing_binds]
+    line = f"binds = {json.dumps(present + added)}"
+    return f"set {line} in [service.{service}]"

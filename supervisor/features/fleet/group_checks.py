@@ -45,7 +45,7 @@ from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup, compare_edit
 from supervisor.features.fleet.package_needs import read_needs
 from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict, ReadNeeds
-from supervisor.features.fleet.release_settings import ReleaseSettings
+from supervisor.features.fleet.release_settings import ReleaseSettings, reject_draft
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
@@ -62,7 +62,7 @@ async def check_groups(
         try:
             verdicts[name] = await GroupCheck(view, name, request).run()
         except (InputError, UsageError) as error:
-            verdicts[name] = GroupVerdict(config=draft.config, error=error.cause)
+            verdicts[name] = reject_draft(draft, error)
     return verdicts
 
 

@@ -90,6 +90,7 @@ class GroupVerdict(Struct, kw_only=True):
 
     config: str  # The draft's configuration, with the types that the schema declares.
     error: str = ""
+    missing_binds: list[str] = []  # The required binds whose absence is the error.
     unchecked_reason: str = ""  # Why the package could not be read.
     misspelt_keys: dict[str, str] = {}  # The unknown keys that resemble a default, with that one.
     misspelt_kept_keys: list[str] = []  # The unknown keys in [keep] that resemble a known one.

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import merge
 from hart.config.schema import Problem, Schema
 from hart.metafiles import Metadata
 from hart.toml import dumps, loads
-from steadlib.errors import ConfigError
+from steadlib.errors import ConfigError, SteadError
 from supervisor.base.text import flatten_table
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
 from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_web_table
@@ -36,6 +36,12 @@ def _find_near_keys(config: Config, defaults: Config, path: str = "") -> Iterato
                 yield path + key, path + intended
         elif isinstance(value, Mapping) and isinstance(defaults[key], Mapping):
             yield from _find_near_keys(value, defaults[key], f"{path}{key}.")
+
+
+def reject_draft(draft: GroupDraft, error: SteadError) -> GroupVerdict:
+    """Return the verdict for a draft whose check has raised an error."""
+    missing_binds = cast("list[str]", error.data.get("missing_binds", []))
+    return GroupVerdict(config=draft.config, error=error.cause, missing_binds=missing_binds)
 
 
 class ReleaseSettings:

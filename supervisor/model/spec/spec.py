@@ -563,7 +563,8 @@ def check_binds(spec: ServiceSpec, required: Collection[str]) -> None:
         hint = " ".join(f"--bind {bind}" for bind in binds)
         if BACKING_SERVICES.keys() >= set(missing):
             hint += ", or --with-needs to also load the services that it needs"
-        raise MissingBindError(str(spec.ident), f"needs the bind {', '.join(missing)}", next=hint)
+        cause = f"needs the bind {', '.join(missing)}"
+        raise MissingBindError(str(spec.ident), cause, next=hint, missing_binds=missing)
 
 
 def select_binds(spec: ServiceSpec, declared: Collection[str]) -> ServiceSpec:

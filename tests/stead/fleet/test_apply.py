@@ -106,6 +106,12 @@ def test_a_mistake_names_its_place_and_publishes_nothing(fleet):
     assert_error(result, "config", thing="standard input [service.web]")
 
 
+def test_a_missing_bind_shows_the_line_to_add(fleet):
+    fleet.publish("t/web/2", {"BINDS": "db=port\n", "BINDS_OPTIONAL": ""})
+    line = 'binds = ["db:db.default"]'
+    assert line in refuse(fleet, FILE.replace(line, ""), 3, "--yes").stderr
+
+
 def test_an_old_supervisor_is_refused(fleet, monkeypatch):
     monkeypatch.delitem(HANDLERS, "fleet inspect")
     refuse(fleet, FILE, 6)
