@@ -20,11 +20,12 @@ from steadlib.errors import ConflictError, SteadError
 from steadlib.limits import STOP_ALL_TIMEOUT_S
 from supervisor.base import clock
 from supervisor.holder.client.connection import Exited, SaidReady, SaidStatus
-from supervisor.model.lifecycle.events import UP_STATES, Event, ServicePlan
+from supervisor.model.lifecycle.events import UP_STATES, Event
 from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.spec.spec import ReconcileAction, ReconcileStep, ServiceSpec, reconcile
 from supervisor.model.storage.record import remove_record
 from supervisor.model.storage.spec_store import SeenSpec
+from supervisor.model.template_rendering.release import build_service_plan
 from supervisor.service import error_isolation
 from supervisor.service.damaged_records import (
     UNREADABLE_SPEC_MESSAGE,
@@ -216,7 +217,7 @@ def apply_step(
         case ReconcileAction.STOP:
             service.send(Event.WANTED_DOWN, step.reason)
         case ReconcileAction.ADOPT_SPEC:  # The new spec takes effect without a restart.
-            service.machine.change_plan(with_stop_settings(service.machine.plan, spec))
+            adopt_stop_settings(service, spec)
             # The instance counts of its additional processes may have changed.
             service.queue_rerender()
             host.journal.write("spec", spec.name, step.reason)
@@ -225,16 +226,25 @@ def apply_step(
             service.restart_for_new_spec(step.reason)
 
 
-def with_stop_settings(plan: ServicePlan, spec: ServiceSpec) -> ServicePlan:
-    """Return the plan of a running process, updated with a new spec's stop settings.
-
-    A setting that was removed from the spec remains in effect until the next start.
-    """
-    timeout_s = plan.stop_timeout_s if spec.shutdown_timeout_s is None else spec.shutdown_timeout_s
-    return replace(
-        plan,
-        stop_timeout_s=timeout_s,
-        drain_s=plan.drain_s if spec.drain_s is None else spec.drain_s,
+def adopt_stop_settings(service: Service, spec: ServiceSpec) -> None:
+    """Give a running process the stop settings of a new spec, or else those of its package."""
+    if (prepared := service.run.prepared) is None:
+        return  # Its next start reads the spec.
+    wanted = build_service_plan(
+        spec,
+        prepared.package.metadata.shutdown_timeout_s,
+        prepared.templates.hooks,
+        prepared.probes,
+        prepared.drain,
+        prepared.hook_timeouts,
+    )
+    service.machine.change_plan(
+        replace(
+            service.machine.plan,
+            stop_timeout_s=wanted.stop_timeout_s,
+            drain_s=wanted.drain_s,
+            drain_timeout_s=wanted.drain_timeout_s,
+        )
     )
 
 

@@ -137,6 +137,7 @@ class PreparedRelease(Struct, frozen=True, kw_only=True):
     stop_signal: int
     containment: Containment
     hook_timeouts: Mapping[str, float] = field(default_factory=dict)  # The package's hook timeouts.
+    drain: DrainSettings = DrainSettings()  # The package's drain settings.
     # The mount that gives a second service of the same package its own data directory.
     data_mount: DataMount | None = None
     private_view: PrivateView | None = None  # This includes the data mount.
@@ -319,6 +320,7 @@ def prepare_release(
             settings, spec.limits, new_privileges=spec.new_privileges, subject=source_name
         ),
         hook_timeouts=timeouts,
+        drain=drain,
         data_mount=build_data_mount(host.root, spec, package),
         private_view=build_private_view(host.root, spec, package, account),
         image_view=build_image_view(host.root, spec, package, account),
