@@ -22,6 +22,7 @@ from stead.fleet.names import find_unmatched_names
 from stead.fleet.placement import HostSetup
 from stead.fleet.refusals import refuse_all
 from stead.fleet.ring import RingState
+from stead.fleet.start_order import find_distant_dependencies
 from stead.fleet.verdicts import find_invalid_groups
 from steadlib.errors import InputError, SteadError, UsageError
 from supervisor.features.fleet.core.declaration import Declaration
@@ -45,6 +46,7 @@ def find_mistakes(
     yield from checks.find_host_conflicts(fleet, declaration, state, verdicts)
     if not is_rollback:  # Its file comes from Git, and cannot be corrected.
         yield from find_unmatched_names(fleet, state, verdicts)
+        yield from find_distant_dependencies(fleet, declaration, state)
         yield from find_unreachable_listeners(fleet, declaration, state, verdicts)
 
 
