@@ -137,6 +137,7 @@ class DeclaredServices(DeclaredSpecs):
         """Raise SteadError unless a service can restart now with a spec."""
         host, metadata = self._host, package.metadata
         await admission.check_changed_role(host, spec)
+        await admission.check_new_balancers(host, spec, service.spec)
         states = self._read_states()
         resolved = states.resolve(group, state)  # The state may stand for the former group.
         config = states.find_config(spec.service_group, resolved.state if resolved else state)

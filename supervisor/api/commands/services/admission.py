@@ -241,6 +241,16 @@ async def check_changed_role(host: Host, spec: ServiceSpec) -> None:
         await assume_service_role(host, spec)
 
 
+async def check_new_balancers(host: Host, spec: ServiceSpec, current: ServiceSpec) -> None:
+    """Raise SteadError if a service would leave its load balancers for one that does not exist."""
+    for balancer in spec.load_balancers:
+        if balancer.lists_all_targets and balancer not in current.load_balancers:
+            try:
+                await host.clouds.get_balancer_provider(balancer).balancers.read_all(balancer)
+            except NotFoundError as error:  # A rollout would wait for what is not found.
+                raise ConfigError(error.thing, error.cause, next=error.next) from None
+
+
 async def try_install(host: Host, spec: ServiceSpec, release: Ident, say: ProgressCallback) -> bool:
     """Install the group's release, or return False if the depot cannot provide it now."""
     if host.installed_packages.find(release) is not None:
