@@ -77,14 +77,20 @@ def find_unit(system: SystemPaths) -> Path:
 
 def add_user(name: str = HABITAT_USER) -> bool:
     """Create a user for services, and return False if it already exists."""
+    if has_user(name):
+        return False
+    group = f"--gid={name}" if has_group(name) else "--user-group"
+    options = ("--system", group, "--shell", NO_LOGIN, "--comment", USER_COMMENT)
+    run_system_command("useradd", *options, name)
+    return True
+
+
+def has_user(name: str) -> bool:
     try:
         pwd.getpwnam(name)
     except KeyError:
-        group = f"--gid={name}" if has_group(name) else "--user-group"
-        options = ("--system", group, "--shell", NO_LOGIN, "--comment", USER_COMMENT)
-        run_system_command("useradd", *options, name)
-        return True
-    return False
+        return False
+    return True
 
 
 def has_group(name: str) -> bool:

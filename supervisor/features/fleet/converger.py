@@ -175,6 +175,12 @@ class Converger(HostPart):
                 retry_at = clock.now() + self._choose_pause(report)
             await changes.wait_until_due(retry_at if may_act else None)
 
+    async def check_setup(self) -> None:
+        """Cause a pass if someone has deleted a key or a user that the declaration has added."""
+        if await self._setup.notice_losses():
+            self._inputs = None
+            self._host.sync.notify_services_soon()
+
     def _has_news(self) -> bool:
         """Return whether anything that a pass depends on has changed since the last call."""
         host = self._host

@@ -7,6 +7,7 @@ Origin keys verify the signatures of packages, and the depot serves the packages
   because a group that returns to its old release may need it. Keys that the file never declared are
   left alone.
 - The host also creates the user and the group of each package that it is about to run.
+- A key or a user that someone deletes on the host is added again.
 - Users are never removed, because they own data.
 """
 
@@ -15,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from hart.image.settings import read_image_settings
@@ -23,7 +25,7 @@ from hart.keys.cache import KeyKind, parse_key
 from steadlib.files import translate_os_errors
 from steadlib.linux.account import HABITAT_USER
 from supervisor.api.host import Host
-from supervisor.cli.systemd.host_setup import add_user, has_group, run_system_command
+from supervisor.cli.systemd.host_setup import add_user, has_group, has_user, run_system_command
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.validation import USER_NAME
 from supervisor.features.fleet.fleet_view import FleetView
@@ -57,7 +59,23 @@ class HostSetup:
     def __init__(self, host: Host, memory: MemoryFile) -> None:
         self._host, self._memory = host, memory
         self._inputs: object = None  # The inputs of the last setup that has succeeded.
+        self._added: tuple[Sequence[str], Sequence[str]] = ((), ())  # Its keys and users.
         host.depots.use_declared(*memory.current.depot)
+
+    async def notice_losses(self) -> bool:
+        """Return whether a key or a user has been deleted. If so, the next update adds it again."""
+        if not await asyncio.to_thread(self._has_losses, *self._added):
+            return False
+        self._inputs = None
+        return True
+
+    def _has_losses(self, keys: Sequence[str], users: Sequence[str]) -> bool:
+        has_keys = all(self._locate_key(text, KeyKind.SIGNING_PUBLIC).exists() for text in keys)
+        return not (has_keys and all(map(has_user, users)))
+
+    def _locate_key(self, text: str, kind: KeyKind) -> Path:
+        name = parse_key(text.encode(), thing="an origin key").key
+        return self._host.depots.keys.path / name.file_name(kind)
 
     async def update(self, view: FleetView, *, has_role: bool) -> None:
         """Follow the declaration, or raise SteadError."""
@@ -84,6 +102,7 @@ class HostSetup:
                 memory.save(depot=(declaration.depot_url, declaration.depot_authority))
                 self._host.depots.use_declared(*memory.current.depot)
         self._inputs = inputs
+        self._added = (keys if has_role else (), declaration.users if may_add_users else ())
 
     def _add_keys_and_users(self, keys: Sequence[str], declaration: Declaration) -> None:
         for text in keys:
@@ -96,8 +115,7 @@ class HostSetup:
     def _remove_keys(self, texts: Sequence[str]) -> None:
         directory = self._host.depots.keys.path
         for text in texts:
-            name = parse_key(text.encode(), thing="an origin key").key
-            if (directory / name.file_name(KeyKind.SIGNING_SECRET)).exists():
+            if self._locate_key(text, KeyKind.SIGNING_SECRET).exists():
                 continue  # This host signs packages with the key, so the file does not own it.
             with translate_os_errors(directory):
-                (directory / name.file_name(KeyKind.SIGNING_PUBLIC)).unlink(missing_ok=True)
+                self._locate_key(text, KeyKind.SIGNING_PUBLIC).unlink(missing_ok=True)

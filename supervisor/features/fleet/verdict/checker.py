@@ -121,6 +121,7 @@ class Checker(HostPart):
             return CheckReport(passed=())  # The host's report on the declaration says so.
         if not document.content.id:
             return CheckReport()  # The ring has no fleet.
+        await self._converger.check_setup()
         declaration = document.content.declaration
         roles = declaration.list_roles(host.sys.member_id, self._converger.report.claimed_roles)
         return await HostChecks(host, document, roles, self._successes).run()
