@@ -17,12 +17,16 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.base.control.messages import Request
 from supervisor.features.certificates.cli.authority import (
-    AUTHORITIES,
     TRUST_MAX,
     create_internal_authority,
 )
 from supervisor.features.certificates.cli.sealing import build_sealed_fields
-from supervisor.features.certificates.core.documents import ACCOUNT_SECRET, DNS_SECRET, INTERNAL_CA
+from supervisor.features.certificates.core.documents import (
+    ACCOUNT_SECRET,
+    AUTHORITIES,
+    DNS_SECRET,
+    INTERNAL_CA,
+)
 from supervisor.features.certificates.messages import (
     CertificateList,
     CertificateRow,

@@ -23,7 +23,7 @@ from supervisor.base.part import HostPart
 from supervisor.cluster.rollout.core.alarms import FACT, Alarm, AlarmState, RolloutAlarmReading
 from supervisor.cluster.rollout.core.document import Mode, Rollout
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.model.cloud import AlarmFound
+from supervisor.model.cloud import AlarmFound, Clouds
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.error_isolation import LoopErrorBoundary
 
@@ -128,7 +128,7 @@ class AlarmReader(HostPart):
     async def _take_reading(self, rollout: Rollout) -> RolloutAlarmReading:
         names = rollout.policy.alarms[:ROLLOUT_ALARMS_MAX]
         try:
-            results = await self._fetch_alarms(names)
+            results = await fetch_alarms(self._host.clouds, names)
         except (SteadError, OSError) as error:
             return RolloutAlarmReading(
                 rollout_id=rollout.id, read_at=clock.wall(), read_error=with_next(error)
@@ -142,18 +142,19 @@ class AlarmReader(HostPart):
             rollout_id=rollout.id, read_at=clock.wall(), alarms=tuple(alarms)
         )
 
-    async def _fetch_alarms(self, names: Sequence[str]) -> dict[str, AlarmFound]:
-        """Fetch the named alarms, omitting those that do not exist.
 
-        A name without a provider prefix refers to a CloudWatch alarm.
-        """
-        by_provider: defaultdict[str, list[str]] = defaultdict(list)
-        for name in names:
-            prefix = name.partition(":")[0]
-            provider = prefix if find_cloud(Feature.ALARMS, prefix) else CLOUDWATCH
-            by_provider[provider].append(name)
-        alarms: dict[str, AlarmFound] = {}
-        for provider, provider_alarms in by_provider.items():
-            cloud = self._host.clouds.get_provider(Feature.ALARMS, provider)
-            alarms |= await cloud.alarms.read(provider_alarms)
-        return alarms
+async def fetch_alarms(clouds: Clouds, names: Sequence[str]) -> dict[str, AlarmFound]:
+    """Fetch the named alarms, omitting those that do not exist.
+
+    A name without a provider prefix refers to a CloudWatch alarm.
+    """
+    by_provider: defaultdict[str, list[str]] = defaultdict(list)
+    for name in names:
+        prefix = name.partition(":")[0]
+        provider = prefix if find_cloud(Feature.ALARMS, prefix) else CLOUDWATCH
+        by_provider[provider].append(name)
+    alarms: dict[str, AlarmFound] = {}
+    for provider, provider_alarms in by_provider.items():
+        cloud = clouds.get_provider(Feature.ALARMS, provider)
+        alarms |= await cloud.alarms.read(provider_alarms)
+    return alarms

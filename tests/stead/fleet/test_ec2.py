@@ -442,3 +442,14 @@ def test_a_restricted_certificate_is_not_shared_within_a_role(fleet):
     web._run(ring.put(sealed.record_key(*location), body, expect=None))
     fleet.wait(60)
     assert list(sealed.get_stored_secret(ring.records, *location).readers) == readers
+
+
+def test_a_role_with_fewer_instances_than_the_file_says_is_no_success(fleet):
+    start(fleet)
+    text = FILE.replace("[role.web]\naws = {", "[role.web]\naws = { hosts = 2,")
+
+    apply(fleet, text, "--yes", code=7)
+    assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
+
+    await_in_service(launch(fleet, "web"), "web")
+    apply(fleet, text)

@@ -25,6 +25,7 @@ from supervisor.features.certificates.cli.sealing import (
 )
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
+    AUTHORITIES,
     BINDING_FIELD,
     DNS_SECRET,
     INTERNAL_CA,
@@ -45,12 +46,6 @@ from supervisor.features.certificates.messages import (
     SetDnsProvider,
 )
 
-AUTHORITIES: Final = {
-    "letsencrypt": "https://acme-v02.api.letsencrypt.org/directory",
-    "letsencrypt-staging": "https://acme-staging-v02.api.letsencrypt.org/directory",
-    "zerossl": "https://acme.zerossl.com/v2/DV90",
-    "google": "https://dv.acme-v02.api.pki.goog/directory",
-}
 # These CAs require an external account binding (EAB) to create an account.
 EAB_AUTHORITIES: Final = ("zerossl", "google")
 KEY_FILE: Final = click.Path(exists=True, dir_okay=False, allow_dash=True)

@@ -51,6 +51,12 @@ from supervisor.model.secrets.restrictions import CERTIFICATE_PREFIX, RESTRICTIO
 
 # Used instead of a directory URL to select the group's internal CA.
 INTERNAL_CA: Final = "internal"
+AUTHORITIES: Final = {
+    "letsencrypt": "https://acme-v02.api.letsencrypt.org/directory",
+    "letsencrypt-staging": "https://acme-staging-v02.api.letsencrypt.org/directory",
+    "zerossl": "https://acme.zerossl.com/v2/DV90",
+    "google": "https://dv.acme-v02.api.pki.goog/directory",
+}
 # The names of the secrets that hold the CA account and the settings of the DNS provider.
 ACCOUNT_SECRET: Final = "certificate-account"  # noqa: S105
 DNS_SECRET: Final = "certificate-dns"  # noqa: S105

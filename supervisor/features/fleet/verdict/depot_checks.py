@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Final
 
+from msgspec.structs import replace
+
 from hart.ident import Ident
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.api.commands.handlers import handler
@@ -21,11 +23,15 @@ from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.planning_messages import CheckDepot
 from supervisor.features.fleet.verdict.core.evidence import DepotState
+from supervisor.features.fleet.verdict.core.requirements import has_own_source, names_channel
+from supervisor.model.spec.spec import ServiceSpec
 from supervisor.service.depot.depot_access import Depots
 
 STATUS_TIMEOUT_S: Final = 3.0  # A lost depot must not hold up the status during an outage.
 # A status must not crowd out the hosts' downloads.
 REQUESTS_AT_ONCE: Final = 8
+
+type Source = tuple[ServiceSpec, Ident | None]  # A service and its running release.
 
 
 async def list_missing(depots: Depots, releases: Sequence[Ident]) -> list[Ident]:
@@ -55,15 +61,19 @@ class DepotCheck(HostPart):
     name = "depot check"
 
     def __init__(self) -> None:
-        self._subject: tuple[str, Mapping[str, Ident]] = ("", {})
+        self._subject: object = None
         self._state, self._checked_at = DepotState(), -inf
         self._lock = asyncio.Lock()
 
     async def examine(self, view: FleetView, *, age_max_s: float) -> DepotState:
-        subject = (view.declaration.depot_url, _list_releases(view))
+        releases, sources = _list_releases(view), _list_own_sources(view)
+        subject = (view.declaration.depot_url, releases, sources)
         async with self._lock:
             if subject != self._subject or clock.now() - self._checked_at >= age_max_s:
-                self._state = await _ask_depot(view, subject[1])
+                state, errors = await asyncio.gather(
+                    _ask_depot(view, releases), _ask_own_sources(view, sources)
+                )
+                self._state = replace(state, source_errors=errors)
                 self._subject, self._checked_at = subject, clock.now()
             return self._state
 
@@ -95,3 +105,42 @@ async def _ask_depot(view: FleetView, releases: Mapping[str, Ident]) -> DepotSta
     return DepotState(
         missing={group: str(item) for group, item in releases.items() if item in missing}
     )
+
+
+def _list_own_sources(view: FleetView) -> list[Source]:
+    specs = (service.parse() for service in view.declaration.services.values())
+    return [
+        (spec, view.states.find_good_release(spec.service_group))
+        for spec in specs
+        if spec.should_run and has_own_source(spec)
+    ]
+
+
+async def _ask_own_sources(view: FleetView, sources: Sequence[Source]) -> dict[str, str]:
+    """Return what is wrong with the depots and channels that services name, by group."""
+    declaration, errors = view.declaration, {}
+    depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
+    slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
+
+    async def ask(spec: ServiceSpec, release: Ident | None) -> None:
+        try:
+            async with slots, asyncio.timeout(STATUS_TIMEOUT_S):
+                error = await _describe_lack(depots, spec, release)
+        except TimeoutError:
+            error = "its depot does not respond"
+        except (SteadError, OSError) as cause:
+            error = f"its depot cannot be asked for {spec.ident}: {cause}"
+        if error:
+            errors[str(spec.service_group)] = error
+
+    await asyncio.gather(*(ask(*source) for source in sources))
+    return errors
+
+
+async def _describe_lack(depots: Depots, spec: ServiceSpec, release: Ident | None) -> str:
+    if spec.url and release is not None and not await depots.has_release(spec.url, release):
+        return f"its depot lacks {release}"
+    if not names_channel(spec):
+        return ""
+    latest = await depots.fetch_latest(spec.url, spec.ident, channel=spec.channel)
+    return "" if latest else f"the channel {spec.channel} has no release of {spec.ident}"

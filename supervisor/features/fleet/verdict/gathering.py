@@ -15,6 +15,7 @@ from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView
+from supervisor.features.fleet.secrets.rules import list_hosts_with_roles
 from supervisor.features.fleet.verdict.core.evidence import (
     CheckReport,
     DepotState,
@@ -99,12 +100,17 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
     """Return the state of each declared GROUP:KEY. A value's *stamp* is when it was set."""
     stamps: dict[str, float] = {}
     stamps_by_name: dict[str, set[float]] = {}
+    unshared: set[str] = set()
     for location, name in declaration.secret_names.items():
         group, _, key = location.partition(":")
         with suppress(InputError):
             if secret := sealed.get_stored_secret(host.records, group, key):
                 stamps[location] = secret.at
                 stamps_by_name.setdefault(name, set()).add(secret.at)
+                roles = declaration.reader_roles.get(group, ())
+                readers = {reader.hex() for reader in secret.get_reader_ids()}
+                if not readers.issuperset(list_hosts_with_roles(declaration, roles)):
+                    unshared.add(location)
     states = {}
     for location, name in declaration.secret_names.items():
         if location not in stamps:
@@ -115,6 +121,8 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
             states[location] = SecretState.REJECTED
         elif len(stamps_by_name[name]) > 1:
             states[location] = SecretState.DIVERGED
+        elif location in unshared:
+            states[location] = SecretState.UNSHARED
         else:
             states[location] = SecretState.IN_USE
     return states

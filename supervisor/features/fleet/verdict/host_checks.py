@@ -33,6 +33,7 @@ from supervisor.features.fleet.verdict.core.requirements import (
     derive_for_host,
     list_domains,
 )
+from supervisor.features.fleet.verdict.guard_checks import check_guards
 from supervisor.features.fleet.verdict.site_checks import SiteChecks
 from supervisor.features.fleet.verdict.successes import Successes
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -51,6 +52,7 @@ class HostChecks:
         self._host, self._document, self._roles = host, document, roles
         self._declaration = document.content.declaration
         self._listeners: listeners.Listeners = {}
+        self._successes = successes
         successes.begin_run()
         self._sites = SiteChecks(host, self._declaration, successes)
         self._binds = BindChecks(host, successes)
@@ -105,6 +107,8 @@ class HostChecks:
             return await self._binds.check(service, requirement.topic, self._listeners)
         if not service_checks.is_up(service):
             return None
+        if need is Need.GUARDS:
+            return await check_guards(host, service, self._successes)
         return list(self._check_running(need, service))
 
     def _check_running(self, need: Need, service: Service) -> Iterable[Finding]:

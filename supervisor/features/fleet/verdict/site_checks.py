@@ -12,7 +12,12 @@ from msgspec import Struct
 from hart.metafiles import port_number
 from hart.runtime.allowed_hosts import suggest_separator
 from supervisor.api.host import Host
-from supervisor.features.certificates.core.documents import list_requests
+from supervisor.features.certificates.core.documents import (
+    AUTHORITIES,
+    authority_key,
+    list_requests,
+    read_authority,
+)
 from supervisor.features.certificates.messages import CertificateRow
 from supervisor.features.certificates.status import build_certificate_rows
 from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
@@ -88,14 +93,27 @@ class SiteChecks:
     def _check_certificate(self, site: Site, certificate: CertificateRow | None) -> list[Finding]:
         """Report a missing certificate. A failing renewal is an incident of its own."""
         is_declared = site.domain in site.settings.domains
-        if certificate is not None or not is_declared or self._declaration.certificates == "none":
+        if not is_declared or self._declaration.certificates == "none":
             return []
+        if certificate is not None:
+            return self._check_authority()
         request = self._certificates.get(site.domain)
         if not (problem := describe_certificate_problem(site.domain, request)):
             return []
         advice = request.next_step if request is not None else ""
         text = f"certificate for {site.domain}: {problem}"
         return [Finding(Kind.BLOCKED, text, "", advice or APPLY_AGAIN)]
+
+    def _check_authority(self) -> list[Finding]:
+        """Report that the next certificate would not come from the CA that the file names."""
+        assert self._proxy is not None
+        declared, group = self._declaration.certificates, str(self._proxy.spec.service_group)
+        authority = read_authority(self._host.records.get(authority_key(group)))
+        directory = authority.directory if authority is not None else "none"
+        if not declared or directory == AUTHORITIES.get(declared, declared):
+            return []
+        text = f"the certificate authority is {directory} instead of {declared}"
+        return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
 
     async def _visit(
         self, site: Site, proxy: Service, certificate: CertificateRow | None

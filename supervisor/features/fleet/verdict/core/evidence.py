@@ -50,12 +50,14 @@ class DepotState(Struct, frozen=True, kw_only=True):
     is_lost: bool = False
     error: str = ""  # Why a depot that responds has not said which releases it has.
     missing: dict[str, str] = {}
+    source_errors: dict[str, str] = {}  # Why a group's own depot or channel is of no use.
 
 
 class SecretState(Enum):
     IN_USE = auto()
     MISSING = auto()
     REJECTED = auto()  # A member has failed with the stored value.
+    UNSHARED = auto()  # A listed host with one of its roles cannot read it.
     DIVERGED = auto()  # The keys that share the secret were not given their values together.
 
 

@@ -131,6 +131,15 @@ class Observer:
                 reason=f"the depot lacks {release}",
                 next_step="apply the file again, or upload that release",
             )
+        for group, reason in depot.source_errors.items():
+            table = f"[service.{group.partition('.')[0]}]"
+            yield Observation(
+                kind=ProblemKind.DRIFT,
+                need=Need.DEPOT,
+                group=group,
+                reason=reason,
+                next_step=f"provide the release there, or correct channel or bldr_url in {table}",
+            )
         if not (depot.is_lost or depot.error):
             return
         next_step = "start the depot, or correct its address in [fleet] and run stead apply"
@@ -189,6 +198,9 @@ class Observer:
                 case SecretState.REJECTED:
                     kind = ProblemKind.ROLLED_BACK
                     reason = f"it has failed with the present value of the secret {name}"
+                case SecretState.UNSHARED:
+                    reason = f"a host with one of its roles cannot read the secret {name}"
+                    next_step = "stead apply"
                 case SecretState.DIVERGED:
                     reason = f"the keys of the secret {name} may differ"
                 case _:

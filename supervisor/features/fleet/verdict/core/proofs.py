@@ -60,6 +60,7 @@ class Prover:
                 | Need.CONFINEMENT
                 | Need.FIREWALL
                 | Need.TUNNEL
+                | Need.GUARDS
             ):
                 return self._prove_by_check(requirement)
             case _:
@@ -119,6 +120,18 @@ class Prover:
                     f'or set desired_state = "down" in [service.{spec.name}]'
                 ),
             )
+        for role in () if process else sorted(roles):
+            wanted_count = self._declaration.count_instances(role) or 0
+            count = sum(host.is_reachable and role in host.roles for host in hosts)
+            if count < wanted_count:
+                return replace(
+                    lack,
+                    reason=f"the role {role} has only {count} of its {wanted_count} instances",
+                    next_step=(
+                        "check the activities and the size of its Auto Scaling group, "
+                        f"or correct aws.hosts in [role.{role}]"
+                    ),
+                )
         if process and hosts and not any(is_named(host, spec.placement[process]) for host in hosts):
             wanted = summarize_names(list(spec.placement[process]))
             names = summarize_names([host.name for host in hosts])

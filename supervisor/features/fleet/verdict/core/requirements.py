@@ -19,7 +19,7 @@ from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.core.state import FleetHost
 from supervisor.model.groups.census import Census
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
-from supervisor.model.spec.spec import ServiceSpec, Topology
+from supervisor.model.spec.spec import DEFAULT_CHANNEL, ServiceSpec, Topology
 
 
 class Need(StrEnum):
@@ -41,6 +41,7 @@ class Need(StrEnum):
     FIREWALL = "firewall"
     TUNNEL = "tunnel"
     DEPOT = "depot"
+    GUARDS = "guards"
 
 
 # What the evidence for a requirement shows. Each text continues "there is no evidence that".
@@ -61,6 +62,7 @@ STATEMENTS: Final = {
     Need.FIREWALL: "the closed ports are closed",
     Need.TUNNEL: "the private network works",
     Need.DEPOT: "the depot has the running releases",
+    Need.GUARDS: "its alarms and its error counter can be read",
 }
 # Only the host that a requirement of these kinds names can test it.
 HOST_NEEDS: Final = frozenset(
@@ -72,6 +74,7 @@ HOST_NEEDS: Final = frozenset(
         Need.CONFINEMENT,
         Need.FIREWALL,
         Need.TUNNEL,
+        Need.GUARDS,
     }
 )
 
@@ -167,8 +170,18 @@ def _derive_for_groups(declaration: Declaration) -> Iterator[Requirement]:
             yield Requirement(Need.LEADER, group)
         if not declaration.backups.is_declined:
             yield Requirement(Need.BACKUP, group)
-        if declaration.depot_url and spec.url is None and not is_bundled(spec.ident):
+        if has_own_source(spec) or (declaration.depot_url and not is_bundled(spec.ident)):
             yield Requirement(Need.DEPOT, group)
+
+
+def has_own_source(spec: ServiceSpec) -> bool:
+    """Return whether a service names a depot or a channel of its own."""
+    return not is_bundled(spec.ident) and (spec.url is not None or names_channel(spec))
+
+
+def names_channel(spec: ServiceSpec) -> bool:
+    """Return whether a service takes its releases from a channel that it has chosen."""
+    return spec.channel != DEFAULT_CHANNEL and not spec.ident.is_full
 
 
 def derive_for_host(
@@ -203,6 +216,8 @@ def _derive_for_service(declaration: Declaration, spec: ServiceSpec) -> Iterator
         yield Requirement(Need.PORTS, group)
     if spec.isolate or spec.limits:
         yield Requirement(Need.CONFINEMENT, group)
+    if spec.policy.alarms or spec.policy.error_counter:
+        yield Requirement(Need.GUARDS, group)
     for bind in spec.binds:
         if _should_serve(declaration, bind.group):
             yield Requirement(Need.BIND, group, topic=bind.group)
