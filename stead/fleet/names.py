@@ -32,6 +32,7 @@ def find_unmatched_names(
     for name, service in fleet.services.items():
         spec, place = service.spec, f"{fleet.source} [service.{name}]"
         yield from _find_unknown_peers(place, spec, groups)
+        yield from _find_vacant_electors(place, fleet, name)
         yield from _find_unknown_former_name(place, fleet, state, name)
         if (verdict := verdicts.get(str(spec.service_group))) is not None:
             yield from _find_unknown_processes(place, spec, verdict)
@@ -51,6 +52,18 @@ def _find_unknown_peers(place: str, spec: ServiceSpec, groups: set[str]) -> Iter
     for name in sorted(set(spec.after) - services):
         cause = f"after names {name}, which no host would run{did_you_mean(name, services)}"
         yield ConfigError(place, cause, next="correct or remove that entry of after")
+
+
+def _find_vacant_electors(place: str, fleet: FleetFile, name: str) -> Iterator[ConfigError]:
+    """Yield an error if no host could vote, so that the former electors would stay."""
+    service = fleet.services[name]
+    has_voters = fleet.list_hosts(service.electors) or fleet.aws_roles.keys() & service.electors
+    if service.electors and not has_voters and fleet.list_hosts(service.roles):
+        yield ConfigError(
+            place,
+            f"electors names {summarize_names(service.electors)}, which no listed host has",
+            next="give three hosts that role; or set electors = [] to keep the present electors",
+        )
 
 
 def _find_unknown_former_name(

@@ -61,6 +61,13 @@ def has_failed(census: Census, location: str, stamp: float) -> bool:
     )
 
 
+def is_spreading(census: Census, location: str, stamp: float) -> bool:
+    """Return whether a member serves, and has yet to receive a value."""
+    members = census.serving_members(location.partition("/")[0])
+    reports = filter(None, (get_report(member, location) for member in members))
+    return any(report.stamp != stamp for report in reports)
+
+
 def tally_secret_reports(members: Iterable[GroupMember], location: str, stamp: float) -> Tally:
     def read_report(member: GroupMember) -> MemberReport:
         if member.secret_reports is None:

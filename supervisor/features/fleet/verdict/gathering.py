@@ -132,6 +132,10 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
             states[location] = SecretState.DIVERGED
         elif location in unshared:
             states[location] = SecretState.UNSHARED
+        elif secret_reports.is_spreading(
+            host.census, location.replace(":", "/", 1), stamps[location]
+        ):
+            states[location] = SecretState.SPREADING
         else:
             states[location] = SecretState.IN_USE
     return states

@@ -58,6 +58,7 @@ class SecretState(Enum):
     MISSING = auto()
     REJECTED = auto()  # A member has failed with the stored value.
     UNSHARED = auto()  # A listed host with one of its roles cannot read it.
+    SPREADING = auto()  # A member still serves with an earlier value.
     DIVERGED = auto()  # The keys that share the secret were not given their values together.
 
 

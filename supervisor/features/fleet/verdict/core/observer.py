@@ -206,6 +206,10 @@ class Observer:
                 case SecretState.UNSHARED:
                     reason = f"a host with one of its roles cannot read the secret {name}"
                     next_step = "stead apply"
+                case SecretState.SPREADING:
+                    kind = ProblemKind.CHANGING
+                    reason = f"it has yet to use the present value of the secret {name}"
+                    next_step = f"stead why {group.partition('.')[0]}"
                 case SecretState.DIVERGED:
                     reason = f"the keys of the secret {name} may differ"
                 case _:
