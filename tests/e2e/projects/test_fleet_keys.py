@@ -6,7 +6,7 @@ from tests.support.fleet_keys.lab_rows import FLEETS
 from tests.support.fleet_keys.lab_stage import LabStage
 from tests.support.fleet_keys.situations import Situations
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(3000)]
 
 
 @pytest.mark.parametrize("name", FLEETS)

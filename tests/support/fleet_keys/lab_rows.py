@@ -7,6 +7,7 @@ import subprocess
 from itertools import count
 from unittest.mock import ANY
 
+from tests.support import debian
 from tests.support.fleet_keys.lab_stage import reload
 from tests.support.fleet_keys.row import A_FLAG, REQUIRED, Meaningless, Row
 from tests.support.lab.lab import ROUTER
@@ -59,8 +60,10 @@ def read_word(stage):
 
 def prepare_builds(stage):
     """Give the hosts a sandbox, and let each apply find changed sources."""
+    package = debian.extract_package(stage.laptop.home / "apt", "bubblewrap")
+    program = (package / "usr/bin/bwrap").read_bytes()
     for host in stage.hosts:
-        stage.lab.run_checked(host, "apt-get -qq update; apt-get -qqy install bubblewrap")
+        stage.lab.run_checked(host, "cat >/usr/bin/bwrap; chmod 755 /usr/bin/bwrap", program)
     numbers = count()
     path = stage.directory / "one/src/number"
     stage.before_apply.append(lambda: path.write_text(str(next(numbers))))

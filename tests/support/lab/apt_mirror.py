@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.support import debian
 from tests.support.build_cache import build_once
 
-MIRRORED = ("bubblewrap", "nftables")
+MIRRORED = ("nftables",)
 
 
 def build_mirror(system: Path) -> Path:
