@@ -161,7 +161,7 @@ def test_three_empty_hosts_serve_three_tiers_and_survive_changes_of_hosts(lab, a
     list_hosts(bob, roles)
     bob.run("apply", "fleet.toml", "--yes")
     assert_has_first_order(bob, replacement, origin="shop")
-    bob.env["PYTHONPATH"] = str(PROJECT)
+    bob.env["PYTHONPATH"] += f":{PROJECT}"
     for line in ("apply fleet.toml --dry-run", "svc logs api", "pkg search api"):
         bob.run(*line.split(), program=[sys.executable, "-m", "tests.support.macos"])
     bob.run("svc", "status")
