@@ -93,10 +93,7 @@ class SiteChecks:
 
     def _check_certificate(self, site: Site, certificate: CertificateRow | None) -> list[Finding]:
         """Report a missing or expired certificate. A failing renewal is an incident of its own."""
-        if certificate is not None:
-            expires_at = get_request(self._host, certificate.group, certificate.name).expires_at
-            if expires_at > clock.wall():
-                return []
+        if certificate is not None and self._has_expired(certificate):
             text = f"the certificate for {site.domain} has expired: {certificate.state}"
             advice = certificate.next_step or f"stead certificate list {certificate.group}"
             return [Finding(Kind.FAILED, text, "", advice)]
@@ -111,6 +108,10 @@ class SiteChecks:
         advice = request.next_step if request is not None else ""
         text = f"certificate for {site.domain}: {problem}"
         return [Finding(Kind.BLOCKED, text, "", advice or APPLY_AGAIN)]
+
+    def _has_expired(self, certificate: CertificateRow) -> bool:
+        request = get_request(self._host, certificate.group, certificate.name)
+        return request.expires_at <= clock.wall()
 
     def _check_authority(self) -> list[Finding]:
         """Report that the next certificate would not come from the CA that the file names."""
