@@ -52,7 +52,7 @@ class Scheduler:
         self._service, self._host, self._job = service, service.host, job
         self.blocked_reason = ""
         self._wakeup = asyncio.Event()
-        self._jitter_s = 0.0
+        self._jitter_share = 0.0  # The next run's delay, as a share of the schedule's jitter.
         # When the clock was first seen to be behind the last handled due time.
         self._clock_behind_since: float | None = None
         # The group's leader, and when it was first seen as leader.
@@ -88,9 +88,12 @@ class Scheduler:
 
     def _choose_jitter(self) -> None:
         schedule = self._service.spec.schedule
-        self._jitter_s = (
-            schedule.jitter_s * self._host.random_source.random() if schedule is not None else 0.0
-        )
+        self._jitter_share = self._host.random_source.random() if schedule is not None else 0.0
+
+    @property
+    def _jitter_s(self) -> float:
+        schedule = self._service.spec.schedule
+        return schedule.jitter_s * self._jitter_share if schedule is not None else 0.0
 
     async def _run_schedule(self) -> None:
         while True:
