@@ -85,7 +85,6 @@ def time_hanging_job(stage):
 def measure_delays(stage):
     """Return the lowest of three limits within which six runs begin after their minute."""
     host, delays = stage.hosts[0], []
-    stage.fleet.wait(60)  # The next run may have its delay already.
     for _ in range(6):
         count = len(host.start_times("web"))
         stage.fleet.until("a run", lambda count=count: len(host.start_times("web")) > count)

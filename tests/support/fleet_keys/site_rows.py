@@ -80,11 +80,12 @@ def serve_authorities(stage):
 
 
 def read_issuer(stage):
-    """Renew the site's certificate, and return the CA that has issued the proxy's."""
+    """Renew the site's certificate, and return the CA of the proxy's new one, if it gets one."""
+    earlier = set(stage.issuers)
     stage.hosts[0].stead("certificate", "renew", PROXY_GROUP, SHOP)
     stage.fleet.wait(30)
-    path = get_certificate_path(stage.hosts[0], SHOP)
-    return stage.issuers[path.read_text()] if path.exists() else None
+    chain = get_certificate_path(stage.hosts[0], SHOP).read_text()
+    return None if chain in earlier else stage.issuers[chain]
 
 
 def provide_target_groups(stage):
