@@ -1,15 +1,18 @@
 """The keys whose effects need a real kernel, proxy, CA or build. Each group shares one fleet."""
 
+import json
 import re
-import shutil
 import socket
 import subprocess
+import tomllib
 from itertools import count
 from unittest.mock import ANY
 
 from tests.support import debian
 from tests.support.fleet_keys.lab_stage import reload
 from tests.support.fleet_keys.row import A_FLAG, REQUIRED, Meaningless, Row
+from tests.support.fleet_keys.situations import merge
+from tests.support.forked import STEAD
 from tests.support.lab.lab import ROUTER
 from tests.support.lab.tunnels import run_ip
 from tests.support.network_isolation import entered
@@ -17,6 +20,7 @@ from tests.support.network_isolation import entered
 DOMAIN = "shop.test"
 SITE = f'service.web.domains = ["{DOMAIN}"]\nservice.web.warm_up = 0\n'
 PLAIN_SITE = f'fleet.certificates = "none"\n{SITE}'
+DEPOT = f"http://{ROUTER}:9632"
 ELSEWHERE = "198.51.100.0/24"  # No machine of the lab is in this network.
 ONLY_FOR_BUILDS = Meaningless("only a build reads it, and no host keeps anything of it")
 CLOSE_HTTP = """table inet own { chain input { type filter hook input priority -10;
@@ -76,21 +80,44 @@ def list_build_hosts(stage):
     return [number for number, host in enumerate(stage.hosts) if stage.lab.run(host, script).stdout]
 
 
+def serve_public_depot(stage):
+    """Start an outside depot with the fleet's origin, and deploy a first release through it."""
+    laptop, data = stage.laptop, f"--data={stage.laptop.home / 'depot'}"
+    token = laptop.json("depot", "token", "create", data, "--account=ann")["token"]
+    stage.lab.serve([STEAD, "depot", "serve", data, f"--listen={ROUTER}:9632"], DEPOT)
+    laptop.env |= {"STEAD_DEPOT_URL": DEPOT, "STEAD_TOKEN": token}
+    laptop.run("origin", "create", "shop")
+    (stage.directory / "one/src/number").write_text("0")
+    settings = {"fleet": {"depot": DEPOT, "public-packages": True}}
+    assert stage.apply(merge(tomllib.loads(stage.file), settings)).returncode == 0
+
+
+def publishes_a_build(stage):
+    """Apply changed sources, and return whether anyone can see one more release in the depot."""
+
+    def count_releases():
+        return json.loads(curl(stage, f"{DEPOT}/v1/depot/pkgs/shop"))["total_count"]
+
+    earlier, path = count_releases(), stage.directory / "one/src/number"
+    former = path.read_text()
+    path.write_text(str(earlier))
+    if stage.laptop.run("apply", "--yes", code=None).returncode:
+        path.write_text(former)
+    return count_releases() > earlier
+
+
 def point_dns(stage):
     stage.lab.point_dns(DOMAIN, stage.host)
-    trust = stage.lab.authority.trust
-    shutil.copy(trust, stage.directory / "ca.pem")
 
 
-def visit(stage, *options):
-    argv = ["curl", "-s", "--max-time", "10", "--noproxy", "*", "-o/dev/null", *options]
-    argv += ["--connect-to", f"::{stage.lab.address(stage.host)}:"]
-    result = subprocess.run([*stage.lab.nsenter, *argv], capture_output=True, check=False)
-    return result.stdout.decode()
+def curl(stage, *arguments):
+    argv = [*stage.lab.nsenter, "curl", "-s", "--max-time", "10", "--noproxy", "*", *arguments]
+    return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
 
 
 def read_status(stage):
-    return visit(stage, "-w%{http_code}", f"http://{DOMAIN}/")
+    url = f"http://{stage.lab.address(stage.host)}/"
+    return curl(stage, "-o/dev/null", "-w%{http_code}", f"-HHost: {DOMAIN}", url)
 
 
 def notices_a_closed_port(stage):
@@ -226,6 +253,18 @@ BUILD_ROWS = [
         undo=ONLY_FOR_BUILDS,
     ),
 ]
+DEPOT_ROWS = [
+    Row(
+        key="fleet.public-packages",
+        file=f'fleet.depot = "{DEPOT}"',
+        prepare=serve_public_depot,
+        observe=publishes_a_build,
+        unset=False,
+        values=[(True, True), (False, False)],
+        dangling=A_FLAG,
+        undo=ONLY_FOR_BUILDS,
+    ),
+]
 NETWORK_ROWS = [
     Row(
         key="fleet.private-network",
@@ -246,6 +285,7 @@ FLEETS = {
     "processes": (1, PROCESS_ROWS),
     "isolation": (1, ISOLATION_ROWS),
     "builds": (2, BUILD_ROWS),
+    "depot": (1, DEPOT_ROWS),
     "network": (2, NETWORK_ROWS),
 }
 ROWS = [row for _, rows in FLEETS.values() for row in rows]

@@ -64,8 +64,7 @@ class LabStage:
     def apply(self, document):
         for callback in self.before_apply:
             callback()
-        text = dumps(document).replace("{ca}", self.lab.authority.directory)
-        (self.directory / "fleet.toml").write_text(text)
+        (self.directory / "fleet.toml").write_text(dumps(document))
         return self.laptop.run("apply", "--yes", "--wait=120", code=None)
 
     def check(self):

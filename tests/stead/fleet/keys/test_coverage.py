@@ -11,7 +11,6 @@ ROWS = [*simulated_rows.ROWS, *lab_rows.ROWS, *aws_rows.ROWS]
 # The keys that have no row yet. Nothing may be added here.
 MISSING_KEYS = {
     "fleet.certificates-trust",
-    "fleet.public-packages",
     "service.aws_role",
     "service.share_data",
 }
