@@ -9,6 +9,7 @@ The file of a rollback cannot be edited, so none of these rules applies to it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from hart.config.layers import dotted
 from hart.toml import loads
@@ -23,6 +24,15 @@ from supervisor.base.text import flatten_table
 from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.planning_messages import GroupVerdict
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+
+# A line at the end of a file easily lands in the wrong table. No package is likely to read these.
+SERVICE_ONLY_KEYS: Final = frozenset(
+    {
+        *("roles", "electors", "binds", "publish", "run_on", "isolate", "topology"),
+        *("update_strategy", "desired_state", "separate-data", "disposable-data", "data-from"),
+        *("domains", "canonical-domain", "allow-from", "check-home-page"),
+    }
+)
 
 
 def find_unmatched_names(
@@ -40,6 +50,7 @@ def find_unmatched_names(
     yield from _find_unknown_secret_groups(fleet, groups | state.facts.groups.keys())
     for group, verdict in verdicts.items():
         yield from _find_misspelt_keys(fleet, state, group, verdict)
+        yield from _find_misplaced_keys(fleet, state, group, verdict)
         yield from _find_missing_kept_keys(fleet, state, group, verdict)
 
 
@@ -134,16 +145,36 @@ def _find_misspelt_keys(
     """Yield an error for each new key that resembles a default. An older one may be in use."""
     stored = read_config(state.get_group(group))
     table = fleet.desired.config.get(ServiceGroup.parse(group), {})
-    secret_keys = [f"{key.key}." for key in list_secret_keys(fleet, group)]
+    secret_keys = [
+        (f"{key.key}.", name)
+        for name, secret in fleet.secrets.items()
+        for key in secret.keys
+        if key.group == group
+    ]
     for key, intended in verdict.misspelt_keys.items():
-        is_secret = any(name.startswith(f"{key}.") for name in secret_keys)
-        is_stated = is_secret or get_path(table, key.split(".")) is not None
+        secret_names = [name for path, name in secret_keys if path.startswith(f"{key}.")]
+        is_stated = bool(secret_names) or get_path(table, key.split(".")) is not None
+        place = f"secret.{secret_names[0]}" if secret_names else f'config."{group}"'
         if is_stated and get_path(stored, key.split(".")) is None:
             yield ConfigError(
-                f'{fleet.source} [config."{group}"]',
+                f"{fleet.source} [{place}]",
                 f"the package has no default for the key {key}; did you mean {intended}?",
                 next=f"correct the key; if the package does read {key}, set {intended} too",
             )
+
+
+def _find_misplaced_keys(
+    fleet: FleetFile, state: RingState, group: str, verdict: GroupVerdict
+) -> Iterator[ConfigError]:
+    """Yield an error for each new key that was meant for the service's own table."""
+    parsed, stored = ServiceGroup.parse(group), read_config(state.get_group(group))
+    stated = fleet.desired.config.get(parsed, {}).keys() - stored.keys()
+    for key in sorted(stated.intersection(verdict.unknown_keys, SERVICE_ONLY_KEYS)):
+        yield ConfigError(
+            f'{fleet.source} [config."{group}"]',
+            f"has the key {key}, which the package does not know",
+            next=f"move that line to [service.{parsed.service}]",
+        )
 
 
 def _find_missing_kept_keys(

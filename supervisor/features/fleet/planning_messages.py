@@ -93,6 +93,7 @@ class GroupVerdict(Struct, kw_only=True):
     missing_binds: list[str] = []  # The required binds whose absence is the error.
     unchecked_reason: str = ""  # Why the package could not be read.
     misspelt_keys: dict[str, str] = {}  # The unknown keys that resemble a default, with that one.
+    unknown_keys: list[str] = []  # Those at the top level without a default or a schema.
     misspelt_kept_keys: list[str] = []  # The unknown keys in [keep] that resemble a known one.
     workers: list[str] | None = None  # None if the package or the responding host cannot say.
     jobs: list[str] = []

@@ -100,6 +100,7 @@ class ReleaseSettings:
         return GroupVerdict(
             config=dumps(config),
             misspelt_keys=self.find_misspelt_keys(config),
+            unknown_keys=[] if self.schema else sorted(config.keys() - self.defaults.keys()),
             misspelt_kept_keys=[key for key in kept_keys if self._is_misspelt(key)],
             workers=sorted(name for name, item in processes.items() if item.schedule is None),
             jobs=sorted(name for name, item in processes.items() if item.schedule is not None),

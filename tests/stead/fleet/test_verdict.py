@@ -11,7 +11,7 @@ from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import apply
+from tests.support.sim.fleet.fleet_files import apply, refuse
 from tests.support.sim.fleet.service import DEFAULTS
 from tests.support.sim.fleet.sites import serving_sites
 from tests.support.supervisor.simulated_programs import fails
@@ -158,6 +158,11 @@ def test_a_failed_job_fails_the_apply_until_the_job_is_changed(fleet):
     assert "no such table" in apply(fleet, FILE + job, code=11).stderr
     apply(fleet, FILE + job + '[config."report.default"]\nword = "repaired"\n', "--yes")
     assert list_unmet(fleet, 12) == []  # The incident lasts until the next run.
+
+
+def test_a_key_of_a_service_is_refused_in_its_configuration(fleet):
+    text = FILE + '[config."web.default"]\nword = "new"\npublish = ["any"]\n'
+    assert "[service.web]" in refuse(fleet, text, 3, "--yes").stderr
 
 
 def test_a_job_with_a_leader_needs_no_running_member(fleet):
