@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from steadlib.cli.invocation import get_relay
 from supervisor.features.fleet.messages import FleetStatus
+from supervisor.features.fleet.verdict.core.problems import is_unmet
 
 
 def add_visits(status: FleetStatus) -> FleetStatus:
@@ -19,5 +20,5 @@ def add_visits(status: FleetStatus) -> FleetStatus:
         status,
         drift=[*status.drift, *(problem.text for problem in problems)],
         requirements=[*status.requirements, *verdict.list_rows()],
-        problems=[*problems, *status.problems],
+        problems=sorted([*status.problems, *problems], key=lambda problem: not is_unmet(problem)),
     )

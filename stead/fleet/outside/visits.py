@@ -81,7 +81,8 @@ class Visits:
     def _visit_by_dns(self, site: PublicSite) -> Results:
         """Visit the addresses that no visit to a host covers. There may be none."""
         requirement = Requirement(Need.VISIT, site.group, topic=site.domain)
-        if "*" in site.domain:
+        # DNS may lead to a host whose failure has been reported, which would be no news.
+        if "*" in site.domain or not site.is_complete:
             return {}
         is_reserved = visitor.is_reserved(site.domain)
         # A developer's own resolver can know a name below `test`, which public DNS never does.

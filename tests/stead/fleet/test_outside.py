@@ -110,6 +110,12 @@ def test_the_ports_of_a_wildcard_site_are_tested(internet):
     assert internet.visit(sites=sites) == [("failed", "web2")]
 
 
+def test_a_host_that_has_failed_its_own_check_is_not_reported_again(internet):
+    site = replace(internet.entrances.sites[0], hosts=("web1",), is_complete=False)
+    internet.serve(WEB1)
+    assert internet.visit(sites=[site]) == []
+
+
 def test_another_server_on_a_hosts_port_fails(internet):
     internet.serve(WEB1)
     internet.serve(WEB2, is_own=False)

@@ -17,6 +17,7 @@ class PublicSite(Struct, frozen=True, kw_only=True):
     hosts: tuple[str, ...]
     fingerprint: str = ""  # The SHA-256 of its certificate, if it has one.
     checks_page: bool = True  # Whether status 400 or 5xx is a failure.
+    is_complete: bool = True  # Whether all hosts that should serve it do so.
     is_restricted: bool = False  # Whether only some networks may visit it.
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from hart.metafiles import port_number
 from supervisor.features.certificates.validity import find_certificate
 from supervisor.features.fleet.core.comparison import read_table
@@ -37,6 +39,8 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
             site_hosts.setdefault((requirement.group, requirement.topic), []).append(
                 requirement.host
             )
+    unmet = verdict.results.keys() - set(met)
+    failing_domains = {item.topic for item in unmet if item.need is Need.SITE}
     listening = {(item.group, item.host) for item in met if item.need is Need.PORTS}
     ports = [item for item in _list_ports(view) if (item.group, item.host) in listening]
     if not site_hosts and not ports:
@@ -49,7 +53,10 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
             host.label: PublicHost(entry=entries.get(host.member_id, ""), address=host.address)
             for host in view.hosts
         },
-        sites=list(_describe_sites(view, site_hosts, config)),
+        sites=[
+            replace(site, is_complete=site.domain not in failing_domains)
+            for site in _describe_sites(view, site_hosts, config)
+        ],
         ports=ports,
         http_port=port_number(str(config.get("http-port"))) or HTTP_PORT,
         https_port=port_number(str(config.get("https-port"))) or HTTPS_PORT,
