@@ -198,7 +198,7 @@ def test_a_broken_tunnel_explains_a_blocked_connection():
 def complete():
     """Return the evidence for a fleet that has a requirement of every kind, and meets them all."""
     services = {
-        "db": declare_service("db", ["app"], topology="leader", isolate=True),
+        "db": declare_service("db", ["app"], topology="leader", isolate=True, error_counter="e@80"),
         "web": declare_service("web", ["app"], binds=["db:db.default"], run_on={"mail": ["h1"]}),
         "web-server": declare_service("web-server", ["app"]),
     }
@@ -243,7 +243,7 @@ def test_each_check_that_a_host_has_not_passed_leaves_its_requirement_unknown(co
         fewer = replace(report, passed=tuple(set(report.passed) - {digest}))
         unknown |= list_unmet(replace(complete, reports={member_id: fewer}))
 
-    needs = ("processes", "ports", "bind", "site", "confinement", "firewall", "tunnel")
+    needs = ("processes", "ports", "bind", "site", "confinement", "firewall", "tunnel", "guards")
     assert unknown == {(need, "unknown") for need in needs}
     assert list_unmet(replace(complete, reports={})) == unknown
 
