@@ -12,6 +12,7 @@ from msgspec import Struct
 from hart.metafiles import port_number
 from hart.runtime.allowed_hosts import suggest_separator
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.features.certificates.core.documents import (
     AUTHORITIES,
     authority_key,
@@ -19,7 +20,7 @@ from supervisor.features.certificates.core.documents import (
     read_authority,
 )
 from supervisor.features.certificates.messages import CertificateRow
-from supervisor.features.certificates.status import build_certificate_rows
+from supervisor.features.certificates.status import build_certificate_rows, get_request
 from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.features.fleet.core.outcome import Finding, Kind
@@ -91,7 +92,11 @@ class SiteChecks:
         return findings
 
     def _check_certificate(self, site: Site, certificate: CertificateRow | None) -> list[Finding]:
-        """Report a missing certificate. A failing renewal is an incident of its own."""
+        """Report a missing or expired certificate. A failing renewal is an incident of its own."""
+        if certificate is not None and self._has_expired(certificate):
+            text = f"the certificate for {site.domain} has expired: {certificate.state}"
+            advice = certificate.next_step or f"stead certificate list {certificate.group}"
+            return [Finding(Kind.FAILED, text, "", advice)]
         is_declared = site.domain in site.settings.domains
         if not is_declared or self._declaration.certificates == "none":
             return []
@@ -103,6 +108,10 @@ class SiteChecks:
         advice = request.next_step if request is not None else ""
         text = f"certificate for {site.domain}: {problem}"
         return [Finding(Kind.BLOCKED, text, "", advice or APPLY_AGAIN)]
+
+    def _has_expired(self, certificate: CertificateRow) -> bool:
+        request = get_request(self._host, certificate.group, certificate.name)
+        return request.expires_at <= clock.wall()
 
     def _check_authority(self) -> list[Finding]:
         """Report that the next certificate would not come from the CA that the file names."""
