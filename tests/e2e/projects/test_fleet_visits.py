@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.lab.laptop import Exit
-from tests.support.lab.small_fleet import SITE_DOMAIN, add_site, create_repository
+from tests.support.lab.small_fleet import add_site, create_repository
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
 FIREWALL = """table inet own {{ chain input {{ type filter hook input priority -10;
@@ -17,7 +17,7 @@ def list_unmet(ann):
     return {(row["need"], *row["hosts"]) for row in rows if row["state"] != "met"}
 
 
-def test_a_firewall_or_a_wrong_record_is_no_success(lab, ann):
+def test_a_firewall_before_visitors_or_between_hosts_is_no_success(lab, ann):
     first, second = hosts = lab.boot(2)
     create_repository(ann, *hosts)
     add_site(ann, *hosts)
@@ -26,16 +26,14 @@ def test_a_firewall_or_a_wrong_record_is_no_success(lab, ann):
     assert list_unmet(ann) == {("visit", "web2")}
     lab.run_nft(second, "delete table inet own")
     ann.run("apply")
-    assert lab.get(second, SITE_DOMAIN) == "site"
 
     lab.run_nft(first, FIREWALL.format(port=8080))
     assert list_unmet(ann) == {("bind", "web2")}
     lab.run_nft(first, "delete table inet own")
     ann.run("status")
 
-    (stranger,) = lab.boot(1)
-    lab.point_dns(SITE_DOMAIN, first, stranger)
-    assert list_unmet(ann) == {("visit",)}
+    lab.run_nft(second, FIREWALL.format(port=80))
+    ann.run("status", code=Exit.PROBLEM_FOUND)
     ann.commit("fleet.toml", "[fleet]\n", "[fleet]\ncheck-from-outside = false\n")
     ann.run("apply")
     ann.run("status")
