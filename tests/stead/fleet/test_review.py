@@ -63,7 +63,8 @@ def parse(tmp_path):
         ('run_on.mail = ["alpha"]', "run_on.invoices = []"),
         ("instances.mail = 2", "instances.mailer = 2"),
         ("instances.invoices = 2", "instances.mailer = 1"),
-        ('after = ["cach"]', 'after = ["cache"]'),
+        ('after = ["cach"]', "after = []"),
+        ('after = ["cache"]', "after = []"),  # It runs on another host.
         ('config."shop.default".worker = 4', 'config."shop.default".workers = 4'),
         ('config."shop.default".prot = 4', 'config."shop.default" = { prot = 4, port = 8000 }'),
         ('config."shop.default".port = 8001', 'config."shop.default".admin_port = 8001'),

@@ -4,8 +4,7 @@ from hart.keys.format import generate_signing_pair
 from steadlib.errors import UnavailableError
 from tests.support.fleet_keys.row import REQUIRED, Meaningless, Row
 from tests.support.fleet_keys.simulated_stage import command, package, reload
-from tests.support.sim.fleet import fleet as fleet_module
-from tests.support.sim.fleet import patches
+from tests.support.sim.fleet import fleet, patches
 from tests.support.sim.fleet.fleet import TIMESTAMP
 from tests.support.sim.fleet.service import extend_config
 from tests.support.supervisor.simulated_depot import LongPollingDepots
@@ -104,7 +103,7 @@ def find_stopping_bundles(stage):
 
 
 def name_ring_for_staging(stage):
-    stage.patch(fleet_module, "RING", "fleet-staging")
+    stage.patch(fleet, "RING", "fleet-staging")
     stage.options = ["--env=staging"]
 
 

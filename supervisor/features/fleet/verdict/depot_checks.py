@@ -118,6 +118,8 @@ def _list_own_sources(view: FleetView) -> list[Source]:
 
 async def _ask_own_sources(view: FleetView, sources: Sequence[Source]) -> dict[str, str]:
     """Return what is wrong with the depots and channels that services name, by group."""
+    if not sources:
+        return {}
     declaration, errors = view.declaration, {}
     depots = view.host.depots.with_declared(declaration.depot_url, declaration.depot_authority)
     slots = asyncio.Semaphore(REQUESTS_AT_ONCE)

@@ -4,8 +4,6 @@ The instances are only records, so the step that applies the file to their ring 
 tests/e2e/projects/test_fleet_aws.py has that step.
 """
 
-import hashlib
-import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 from unittest.mock import Mock
@@ -15,13 +13,10 @@ from msgspec.structs import replace
 
 from stead.aws.deployment import hosts
 from stead.aws.deployment.account import Account
-from stead.aws.deployment.apply import StackApply, apply_on_aws
 from stead.aws.deployment.backup_key import provide_backup_key
 from stead.aws.deployment.hosts import await_healthy_target
-from stead.aws.deployment.instances import PLUGIN, Instances
+from stead.aws.deployment.instances import Instances
 from stead.aws.deployment.teardown import tear_down
-from stead.fleet.apply import ApplyOptions
-from stead.fleet.ring import RingState
 from steadlib.clouds.aws import client
 from steadlib.errors import (
     EXIT_DIFFERS,
@@ -32,58 +27,18 @@ from steadlib.errors import (
 )
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredService
 from supervisor.model.lifecycle.job_outcome import JobOutcome
+from tests.stead.aws.deployment.commands import apply, ring_step, write_release
 from tests.stead.aws.deployment.files import BALANCER, FILE, WORKER, parse
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
 from tests.support.aws.account.policies import read_policy
-from tests.support.aws.fake_programs import write_executable
 from tests.support.waiting import until
 
-__all__ = ["account", "aws", "aws_proxy"]
+__all__ = ["account", "aws", "aws_proxy", "ring_step"]
 pytestmark = pytest.mark.slow
 
 HOSTS, DATA = "stead-hosts-shop", "stead-data-shop"
 LARGER = ("hosts = 2", "hosts = 3")
 NO_VOLUME = (", volume_gib = 20", "")
-
-
-def write_release(directory, number):
-    name, content = "stead-0.6.0-x86_64-linux.tar.gz", number.encode()
-    (directory / name).write_bytes(content)
-    (directory / "SHA256SUMS").write_text(f"{hashlib.sha256(content).hexdigest()}  {name}\n")
-    (directory / "RELEASE").write_text(number)
-
-
-@pytest.fixture(autouse=True)
-def ring_step(account, monkeypatch, tmp_path):
-    """Replace the ring with a mock, which is called when the services would change."""
-    write_release(tmp_path, "20260101000000")
-    write_executable(tmp_path / "bin" / PLUGIN, "#!/bin/sh\nexit 1\n")
-    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
-    monkeypatch.setenv("STEAD_RELEASE", str(tmp_path))
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setattr("stead.aws.deployment.account.LONGEST_POLL_S", 0.25)
-    monkeypatch.setattr(hosts, "connect", Mock(side_effect=UnavailableError("ring", "is a record")))
-    monkeypatch.setattr(hosts, "connect_when_ready", lambda *_: nullcontext())
-    monkeypatch.setattr(hosts, "await_healthy_target", Mock())
-    step = Mock()
-    step.state = RingState.build_empty("shop")
-    monkeypatch.setattr(StackApply, "_read_ring", lambda self: self._stacks.hosts and step.state)
-
-    def apply_to_ring(self, *_):
-        step()
-        self._finish()
-        return 0
-
-    monkeypatch.setattr(StackApply, "_apply_to_ring", apply_to_ring)
-    account.enforce(read_policy("apply", "shop"))
-    return step
-
-
-def apply(*edits, text=FILE, yes=True, dry_run=False):
-    options = ApplyOptions(
-        root=None, dry_run=dry_run, yes=yes, can_prompt=False, as_json=False, wait_s=1
-    )
-    return apply_on_aws(parse(*edits, text=text), options)
 
 
 def list_changing_calls(account, start=0):

@@ -7,8 +7,8 @@ import pytest
 from hart.toml import dumps
 from stead.aws.deployment.teardown import tear_down
 from steadlib.errors import SteadError
+from tests.stead.aws.deployment.commands import apply, ring_step
 from tests.stead.aws.deployment.files import parse
-from tests.stead.aws.deployment.test_apply import apply, ring_step
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
 from tests.support.fleet_keys.aws_rows import ACCOUNT, ROWS
 from tests.support.fleet_keys.situations import Situations
