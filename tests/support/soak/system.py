@@ -25,6 +25,7 @@ RECOVERY_S = 420  # The status reports repeated crashes for five minutes.
 DISPLAY_DELAY_S = 30  # The hosts repeat their checks twice in this time.
 CREDENTIALS = {
     "STEAD_SECRET_SHOP_PASSWORD": PASSWORD,
+    "STEAD_BACKUP_KEY": "5f" * 32,
     "STEAD_BACKUP_ACCESS_KEY_ID": "id",
     "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret",
 }
