@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from hart.archive.package_format import PackageFormat
+from hart.config.secret_names import is_internal_secret
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from hart.root import Root
@@ -63,6 +64,7 @@ class Options:
     # The layer cache that holds an image from the user's machine, and the hash of its inputs.
     received_image: tuple[str, str] | None = None
     provided_keys: tuple[str, ...] = ()  # The configuration keys that the deployment sets.
+    generates_secrets: bool = False  # Whether the deployment generates keys such as SECRET_KEY.
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
     uses_plan_format: bool = False  # Whether the plan's `format` chooses among several `formats`.
@@ -71,6 +73,12 @@ class Options:
     def output_dirs(self) -> tuple[Path, Path]:
         """The directories that builds write to, which are never treated as build inputs."""
         return self.root.path, self.results
+
+    def provides(self, variable: str) -> bool:
+        """Return whether the deployment sets or generates a variable of the application."""
+        provided = {key.removeprefix("env.").upper() for key in self.provided_keys}
+        is_generated = self.generates_secrets and is_internal_secret(variable)
+        return variable.upper() in provided or is_generated
 
 
 def parse_formats(choice: str) -> tuple[PackageFormat, ...]:

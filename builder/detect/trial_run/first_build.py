@@ -255,8 +255,7 @@ def warn_about_failure(session: Session, result: TrialResult) -> None:
             f"only the base system, it {result.base_problem}; next: {advise_plan_init(session)}"
             "add the missing software to deps, or install it on every host"
         )
-    provided = {key.removeprefix("env.").upper() for key in session.options.provided_keys}
-    if missing_variables := [name for name in result.needs if name.upper() not in provided]:
+    if missing_variables := [name for name in result.needs if not session.options.provides(name)]:
         session.reporter.warning(
             f"{session.plan.name} exits without {', '.join(missing_variables)}; next: "
             f"set the values {describe_where_to_set(session)}"
