@@ -95,8 +95,11 @@ def refuse_edits(name: str, edits: Sequence[str]) -> None:
         raise ConflictError(f"the sources of {name}", cause, next=advice)
 
 
-def describe_ignored_files(name: str, sources: Sources) -> str:
+def describe_ignored_files(name: str, sources: Sources, *, has_ignored_files: bool) -> str:
     """Return why unchanged sources need a build, or refuse one that would lack generated files."""
+    may_lack_them = sources.is_built_in_place or not has_ignored_files
+    if sources.work_files and may_lack_them and not sources.local_files:
+        return "its installed packages or other files that Git ignores differ"
     if not sources.local_files:
         raise ConflictError(
             f"the sources of {name}",
@@ -278,8 +281,11 @@ class ReleaseFinder:
         if self._options.promotion is not None:
             return self._promote(name, self._options.promotion)
         sources = self._sources[name]
-        if recorded is None and any(build.sources == sources.key for build in self._records.builds):
-            return self._build(name, describe_ignored_files(name, sources))
+        similar = [build for build in self._records.builds if build.sources == sources.key]
+        if recorded is None and similar:
+            has_ignored_files = any(build.has_ignored_files for build in similar)
+            reason = describe_ignored_files(name, sources, has_ignored_files=has_ignored_files)
+            return self._build(name, reason)
         if recorded is None:
             is_new = name not in self._state.fleet.declaration.list_built_releases()
             return self._build(name, "it has no release yet" if is_new else "its sources differ")
@@ -379,12 +385,12 @@ class ReleaseFinder:
         refuse_edits(name, before.omit_outputs(edits))
         is_pinned = before.gains_only_conda_lock(after)
         # Only a build in place writes ignored files. Any other edit needs another build.
-        local_hash = (after if after.is_built_in_place else before).local_hash
+        built = after if after.is_built_in_place else before
         if after.files != before.files and not is_pinned:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
-            local_hash = after.local_hash
+            built = after
             # These may be the build's output or the user's work, so the record excludes them.
             if late_edits := after.list_edits(self._hash_sources(name)):
                 refuse_edits(name, before.omit_outputs(late_edits))
@@ -411,8 +417,8 @@ class ReleaseFinder:
             sources=after.key,
             release=release,
             keys=names,
-            local_hash=local_hash,
-            has_ignored_files=bool(local_hash) and not after.is_shipped,
+            local_hash=built.local_hash,
+            has_ignored_files=bool(built.local_files) and not after.is_shipped,
         )
         if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")

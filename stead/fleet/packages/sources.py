@@ -12,12 +12,15 @@
 
 Inputs that may differ between clones of one commit have a second hash. For a plan of the user's,
 these are the ignored files that its steps can copy, and a release must match that hash too.
+*Work files* are those of them that a build may also produce by itself, such as `node_modules`. A
+difference in them needs a build, but a clone may lack them.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import blake2b, file_digest
@@ -26,7 +29,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from builder.inputs.scope import find_scope, resolve, walk_filtered
+from builder.inputs.scope import Scope, find_scope, read_steps, resolve, walk_filtered
 from builder.plan.folder import FILES, NOT_OF_THE_PLAN, PlanPlace, locate, read_optional, read_text
 from builder.plan.model import Plan
 from builder.plan.plan_toml import read_build_toml, read_plan
@@ -41,7 +44,12 @@ from steadlib.files import translate_os_errors, walk
 from supervisor.features.fleet.core.declaration import Build
 
 HASH_BYTES: Final = 12
-INSTALLED_DIRS: Final = ("node_modules", ".venv", "venv")  # These are too large to read each time.
+INSTALLED_DIRS: Final = ("node_modules", "bower_components", ".venv", "venv")
+INSTALLED_CACHES: Final = (".cache", ".vite")  # Development servers write these in node_modules.
+# Captures the arguments of a command that may copy files into the package.
+COPY_COMMAND: Final = re.compile(r"\b(?:cp|install|mv|rsync|tar)[ \t]([^;&|\n]*)")
+# Matches a path or a pattern, such as `./dist/*`, that is below the working directory.
+RELATIVE_PATTERN: Final = re.compile(r"(?!.*\.\.)[\w.*][\w.*@+/-]*")
 # A first build pins its downloads in these files, and corrects the guesses of a generated plan.
 PINNING_FILES: Final = (
     "plan.toml",
@@ -62,6 +70,7 @@ class Sources(Struct, frozen=True, kw_only=True):
         settings: The other inputs.
         local_files: The digests of the inputs that do not follow from the commit: the files of a
             plan that ships with Stead, or the ignored files in directories that the steps mention.
+        work_files: The digests of the work files.
         paths: The files and directories in which the sources lie.
         unknown: The reason why some inputs cannot be determined, or "".
         is_built_in_place: Whether the steps run in the source directory, as those of a plan.sh do.
@@ -70,6 +79,7 @@ class Sources(Struct, frozen=True, kw_only=True):
     files: Mapping[str, str]
     settings: Mapping[str, str]
     local_files: Mapping[str, str] = {}
+    work_files: Mapping[str, str] = {}
     paths: tuple[Path, ...] = ()
     unknown: str = ""
     is_built_in_place: bool = False
@@ -82,13 +92,14 @@ class Sources(Struct, frozen=True, kw_only=True):
 
     @property
     def local_hash(self) -> str:
-        return _hash(self.local_files) if self.local_files else ""
+        files = {**self.local_files, **self.work_files}
+        return _hash(files) if files else ""
 
     def is_source_of(self, build: Build) -> bool:
         """Return whether a recorded release has everything that a build would package now."""
         # A clean clone lacks the ignored files that a build in place writes by itself.
         may_lack_them = self.is_built_in_place or not build.has_ignored_files
-        ignores_local_files = self.is_shipped or (may_lack_them and not self.local_files)
+        ignores_local_files = self.is_shipped or (may_lack_them and not self.local_hash)
         has_local_files = ignores_local_files or build.local_hash == self.local_hash
         return build.sources == self.key and has_local_files
 
@@ -146,18 +157,17 @@ def read_sources(
     # Accepting an omission edits the questions, which no build reads.
     uncounted = {*skipped, *secrets.values(), resolve(place.directory / QUESTIONS_FILE)}
     # Named files that are not among the sources, because Git ignores them, go into the second hash.
-    named = {
-        path
-        for top in scope.named & roots
-        for path in _walk_written(top, scope.outputs)
-        # Credentials stay out of a build, and no service needs a developer's caches or logs.
-        if find_exclusion_reason(path.relative_to(top).parts) is None and path.suffix != ".log"
-    }
+    named = {path for top in scope.named & roots for path in _walk_packaged(top, scope.outputs)}
+    copied = set(_list_copied_in_place(place, plan, scope))
+    work_files = {path for top in copied for path in _walk_packaged(top, scope.outputs)}
+    for top in copied | (scope.named & roots):
+        work_files.update(_walk_installed(top, scope.outputs))
     base = resolve(source.directory)
     return Sources(
         files=_read_digests(source_files - uncounted, base),
         settings={**settings, **_read_variables(plan, application)},
         local_files=_read_digests(named - source_files - uncounted, base),
+        work_files=_read_digests(work_files - named - source_files - uncounted, base),
         paths=tuple(sorted(roots)),
         unknown=scope.unknown,
         is_built_in_place=place.is_shell,
@@ -192,6 +202,43 @@ def _walk_written(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
             if name not in (*NOT_OF_THE_PLAN, *INSTALLED_DIRS) and parent / name not in skipped
         ]
         yield from (parent / name for name in names if not is_editor_file(name))
+
+
+def _walk_packaged(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
+    """Yield the files at or below a path, except for credentials, caches and logs."""
+    if not top.is_dir():
+        yield top
+    for path in _walk_written(top, skipped):
+        if find_exclusion_reason(path.relative_to(top).parts) is None and path.suffix != ".log":
+            yield path
+
+
+def _walk_installed(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
+    """Yield the files and symlinks that package managers have installed below a directory."""
+    for base, directories, names in top.walk():
+        directories[:] = [
+            name
+            for name in directories
+            if name not in (*NOT_OF_THE_PLAN, *INSTALLED_CACHES) and base / name not in skipped
+        ]
+        if any(part in INSTALLED_DIRS for part in base.relative_to(top.parent).parts):
+            yield from (base / name for name in names)
+
+
+def _list_copied_in_place(place: PlanPlace, plan: Plan, scope: Scope) -> Iterator[Path]:
+    """Yield what the steps may copy by a relative path, while they run in the project."""
+    commands = COPY_COMMAND.findall(read_steps(place, plan).replace("\\\n", " "))
+    words = {re.sub(r"[\"']", "", word) for command in commands for word in command.split()}
+    for directory in scope.working_dirs:
+        if not directory.is_relative_to(scope.project):
+            continue
+        for word in filter(RELATIVE_PATTERN.fullmatch, words):
+            paths = directory.glob(word) if "*" in word else [directory / word]
+            for path in paths:
+                is_output = any(map(path.is_relative_to, scope.outputs))
+                is_hidden = word.rpartition("/")[2].startswith("*") and path.name.startswith(".")
+                if not is_output and not is_hidden and path.suffix != ".log":
+                    yield path
 
 
 def _list_files(top: Path, skipped: Collection[Path]) -> Iterator[Path]:

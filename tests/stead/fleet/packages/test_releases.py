@@ -140,3 +140,13 @@ def test_a_clone_without_the_build_output_does_not_replace_the_release(monkeypat
     assert not plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {}, is_built_in_place=True)
     # Stead 0.5.0 also counted files that are never packaged, such as `.env`.
     assert not plan_with_ignored_files(monkeypatch, {".env": "old"}, {}, is_known=False)
+
+
+def test_other_installed_packages_are_built_but_replace_no_missing_output(monkeypatch):
+    fields = {"work_files": {"node_modules/a.js": "new"}}
+    built_with = {"node_modules/removed.js": "old"}
+    assert plan_with_ignored_files(monkeypatch, built_with, {}, is_known=False, **fields) == [
+        "build"
+    ]
+    with pytest.raises(ConflictError):
+        plan_with_ignored_files(monkeypatch, {"app.js": "old"}, {}, **fields)

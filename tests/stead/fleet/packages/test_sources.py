@@ -12,6 +12,7 @@ from stead.fleet.packages.sources import Sources, read_sources
 from stead.fleet.plan_source import PlanSource
 from stead.hosts.plan_questions import require_answers
 from steadlib.errors import ConflictError
+from supervisor.features.fleet.core.declaration import Build
 from tests.support.errors import raises_error
 
 TARGET = "x86_64-linux"
@@ -131,7 +132,7 @@ def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone
     write(clone / "plan.toml", FILES["plan.toml"] + steps)
     write(clone / "app/main.py", "")
     clean = read(clone)
-    write(clone / "app/node_modules/left.log", "")
+    write(clone / "app/node_modules/.cache/left.log", "")
     write(clone / ".git/info/exclude", ".env\n.pytest_cache\nbundle.js\n")
     write(clone / "app/.pytest_cache/lastfailed", "")
     write(clone / "app/server.log", "")
@@ -142,6 +143,41 @@ def test_an_ignored_file_in_a_copied_directory_changes_only_the_local_hash(clone
     write(clone / "app/bundle.js", "second")
     assert clean.key == first.key == read(clone).key
     assert len({clean.local_hash, first.local_hash, read(clone).local_hash}) == 3
+
+
+COPYING_PLANS = [
+    ("plan.toml", FILES["plan.toml"] + '[steps]\ninstall = \'cp -r "$plan_dir/app" "$out"\'\n'),
+    ("plan.sh", 'pkg_name=api\ndo_install() { cp -r . "$pkg_prefix"; }\n'),
+    ("plan.sh", 'pkg_name=api\ndo_install() {\n  cp -r \\\n  ./a* "$pkg_prefix"\n}\n'),
+]
+
+
+@pytest.mark.parametrize(("file", "text"), COPYING_PLANS)
+@pytest.mark.parametrize("name", ["node_modules/a/node_modules/b/index.js", ".venv/lib/a.py"])
+def test_a_change_in_copied_installed_packages_needs_a_build(clone, file, text, name):
+    (clone / "plan.toml").unlink()
+    write(clone / file, text)
+    write(clone / "app/main.py", "")
+    clean = read(clone)
+    write(clone / "app" / name, "first")
+    first = read(clone)
+    build = Build(sources=first.key, release="a/b/1/2", keys=(), local_hash=first.local_hash)
+    assert read(clone).is_source_of(build)
+    assert clean.is_source_of(build)
+    write(clone / "app" / name, "second")
+    assert not read(clone).is_source_of(build)
+    assert not read(clone).local_files  # A remote builder does not get them.
+
+
+def test_a_shell_plan_counts_only_the_ignored_files_that_it_copies(clone):
+    (clone / "plan.toml").unlink()
+    write(clone / "plan.sh", 'pkg_name=api\ndo_install() { cp -r dist "$pkg_prefix"; }\n')
+    write(clone / ".git/info/exclude", "dist\nobjects\n")
+    write(clone / "objects/main.o", "")
+    write(clone / "node_modules/a/index.js", "")
+    assert not read(clone).local_hash
+    write(clone / "dist/bundle.js", "")
+    assert read(clone).local_hash
 
 
 def test_only_a_shell_plan_may_write_new_files_and_locks_into_its_sources(clone):
