@@ -376,10 +376,13 @@ def _run_steps(session: Session) -> tuple[Ident, BuiltArtifact]:
 
 
 def refuse(plan: Plan, folder: Folder, place: PlanPlace, reporter: Reporter) -> None:
-    """Check the plan directory, raising on errors and printing any warnings."""
+    """Check the plan directory, raising on errors and reporting the other findings."""
     findings = checks.check_plan_directory(plan, folder, strict=not place.is_shell)
     for finding in checks.raise_on_errors(findings, place.directory):
-        reporter.warning(str(finding))
+        if finding.is_mistake:
+            reporter.fault(Fault.PLAN_MISTAKES, str(finding))
+        else:
+            reporter.advise(str(finding))
 
 
 def choose_origin(origin: str | None, place: PlanPlace) -> str:

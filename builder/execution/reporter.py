@@ -27,6 +27,7 @@ from steadlib.files import translate_os_errors
 # This prefix is a log format: a line that starts with it is also reported as a warning.
 # Writers must use this constant.
 WARNING_PREFIX = "warning: "
+ADVICE_PREFIX = "advice: "  # Such a line is passed to `Reporter.advise`.
 # Shell steps need their own prefix, because compilers print many irrelevant warnings.
 STEP_WARNING_PREFIX = "stead: warning: "
 ACTIVITY_LENGTH_MAX = 100  # This is enough to recognize a line of output.
@@ -37,7 +38,8 @@ class Reporter:
     """The progress display for one build.
 
     The `on_step_start` callback receives the name of each step as it starts. A brief reporter omits
-    the progress of a build that goes well. Each of the `refused_faults` fails the build.
+    advice, and the progress of a build that goes well. Each of the `refused_faults` fails the
+    build.
     """
 
     def __init__(
@@ -74,6 +76,11 @@ class Reporter:
 
     def warning(self, text: str) -> None:
         warn(text)
+
+    def advise(self, text: str) -> None:
+        """Warn once about something that correct packages have too, unless the report is brief."""
+        if not self._is_brief:
+            self.warn_once(text)
 
     def fault(self, fault: Fault, text: str) -> None:
         """Warn about a fault, or raise BuildError if this build refuses it."""
@@ -143,14 +150,6 @@ class Reporter:
             lines[EXCERPT_LINES:-EXCERPT_LINES] = ["…"]
         self.show_failed_log(list(map(_clean_line, lines)), path)
 
-    def show_step_warnings(self, path: Path) -> None:
-        """Print the warnings in a shell step's log that are addressed to the user."""
-        with translate_os_errors(path), path.open(encoding="utf-8", errors="replace") as lines:
-            for line in lines:
-                if line.startswith(STEP_WARNING_PREFIX):
-                    text = _clean_line(line.removeprefix(STEP_WARNING_PREFIX))
-                    self.warning(f"{text}; for the cause, see {path}")
-
     @contextmanager
     def log_step(self, name: str, log: Log) -> Iterator[Tee]:
         """Report the block as a step, and close its log afterwards."""
@@ -176,7 +175,7 @@ class Reporter:
     def tee(self, log: Log) -> Tee:
         self._log = log
         # With -v, warnings are already echoed as part of the output.
-        return Tee(log, echo=self.verbose, warning=None if self.verbose else self.warning)
+        return Tee(log, echo=self.verbose, reporter=None if self.verbose else self)
 
 
 class Tee(Struct, frozen=True):
@@ -187,7 +186,7 @@ class Tee(Struct, frozen=True):
 
     log: Log
     echo: bool
-    warning: Callable[[str], None] | None
+    reporter: Reporter | None
 
     def write(self, data: bytes, /) -> None:
         if b"://" in data:
@@ -201,11 +200,28 @@ class Tee(Struct, frozen=True):
     def line(self, text: str) -> None:
         text = without_credentials(text)
         self.write(f"{text}\n".encode())
-        if self.warning is not None and text.startswith(WARNING_PREFIX):
-            self.warning(text.removeprefix(WARNING_PREFIX))
+        if self.reporter is None:
+            return
+        if text.startswith(WARNING_PREFIX):
+            self.reporter.warning(text.removeprefix(WARNING_PREFIX))
+        elif text.startswith(ADVICE_PREFIX):
+            self.reporter.advise(text.removeprefix(ADVICE_PREFIX))
 
     def warn(self, text: str) -> None:
         self.line(f"{WARNING_PREFIX}{text}")
+
+    def advise(self, text: str) -> None:
+        self.line(f"{ADVICE_PREFIX}{text}")
+
+
+def read_step_warnings(path: Path) -> list[str]:
+    """Return the warnings in a shell step's log that are addressed to the user."""
+    with translate_os_errors(path), path.open(encoding="utf-8", errors="replace") as lines:
+        return [
+            _clean_line(line.removeprefix(STEP_WARNING_PREFIX))
+            for line in lines
+            if line.startswith(STEP_WARNING_PREFIX)
+        ]
 
 
 def _clean_line(line: str) -> str:

@@ -1,7 +1,9 @@
 """Validate a plan and its directory, both for `plan check` and before every build.
 
 A finding is either an error, which prevents the build, or a warning. It refers to a file and, if
-known, a line. Templates are checked in strict mode for plan.toml and in lenient mode for plan.sh.
+known, a line. A warning is a *mistake* if the plan does not do what it says, and a host would start
+the service nevertheless. Templates are checked in strict mode for plan.toml and in lenient mode for
+plan.sh.
 
 A probe is a readiness or health check.
 """
@@ -37,7 +39,7 @@ from hart.template.engine import (
     untested_leaders,
 )
 from hart.template.habitat import translate
-from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
+from hart.template.joined_lines import JOINED_LINES_WARNING, iter_joined_lines
 from hart.template.shellplace import ShellPlace, places
 from hart.template.value_uses import list_value_uses
 from hart.toml import loads
@@ -59,6 +61,12 @@ PACKAGED_CHECKS = "tests/checks.toml"  # The check file that is included in the 
 PORT_IN_ADDRESS = re.compile(r":([0-9]{1,5})(?=[/?#]|\Z)")
 # Matches the IP address of any host, and the port that a member of a group exports.
 ADDRESS_OR_PORT = re.compile(r"(?:[\w-]+\.)*sys\.ip|(?:[\w-]+\.)+cfg\.(?:[\w-]+[_-])?port")
+# Matches the variables that only a shell or a build step has. A program may expand others itself.
+SHELL_VARIABLE = re.compile(r"\$\{?(?:HOME|PWD|\w*PATH|out|src|plan_dir|pkg_\w+)\b|\$\(pkg_")
+# Matches a line without a comment whose punctuation already separates it from the next one.
+TERMINATED_LINE = re.compile(r"[^#]*(?:[;,{\[>]|(?<!\})\})\s*")
+# An application may have a directory such as `Config`, but hardly a name that resembles these.
+UNMISTAKABLE_NAMES = ("hooks", "default.toml", "config.schema.json", "build.toml")
 HOOKS = (
     "install", "uninstall", "init", "release", "run", "post-run", "health-check", "ready",
     "reconfigure", "suitability", "file-updated", "lb-in", "lb-out", "pre-stop", "drained",
@@ -82,6 +90,7 @@ class PlanFinding(Struct, frozen=True):
     file: str
     line: int | None
     message: str
+    is_mistake: bool = False
 
     def __str__(self) -> str:
         location = f"{self.file}:{self.line}" if self.line else self.file
@@ -92,8 +101,10 @@ def make_error(file: str, message: str, line: int | None = None) -> PlanFinding:
     return PlanFinding(Severity.ERROR, file, line, message)
 
 
-def make_warning(file: str, message: str, line: int | None = None) -> PlanFinding:
-    return PlanFinding(Severity.WARNING, file, line, message)
+def make_warning(
+    file: str, message: str, line: int | None = None, *, is_mistake: bool = False
+) -> PlanFinding:
+    return PlanFinding(Severity.WARNING, file, line, message, is_mistake)
 
 
 def _get_error_line(exception: SteadError) -> int | None:
@@ -129,7 +140,11 @@ def check_plan_directory(plan: Plan, plan_files: Folder, *, strict: bool) -> lis
     # whose name resembles one that plans use, such as Config.
     ignored_names = FOLDERS if plan.folders else ()
     return findings + [
-        make_warning(name, f"is ignored: did you mean {correct_name}?")
+        make_warning(
+            name,
+            f"is ignored: did you mean {correct_name}?",
+            is_mistake=correct_name in UNMISTAKABLE_NAMES,
+        )
         for name, correct_name in plan_files.misnamed.items()
         if correct_name not in ignored_names
     ]
@@ -234,6 +249,7 @@ def check_literal_defaults(config: Mapping[str, object]) -> list[PlanFinding]:
             "default.toml",
             f"{key} is not rendered as a template, so the program receives {text!r} literally; "
             "move the expression to the file that uses the value",
+            is_mistake=True,
         )
         for key, text in iter_strings(config)
         if TEMPLATE.search(text)
@@ -344,6 +360,7 @@ def check_environment(plan: Plan) -> list[PlanFinding]:
         make_warning(
             "plan.toml",
             f"{name} contains {match[0]}, which is not expanded; only $prefix is supported",
+            is_mistake=SHELL_VARIABLE.search(value) is not None,
         )
         for name, value in values.items()
         if (match := re.search(r"\$\{?[A-Za-z_][A-Za-z0-9_]*\}?|\$\(", in_place(value, prefix="")))
@@ -383,8 +400,12 @@ def check_service(plan: Plan, plan_files: Folder, *, strict: bool) -> list[PlanF
         )
         if hook == "reload":
             hint = " and never runs: rename it to 'reconfigure'"
-        make_finding = make_error if strict else make_warning
-        findings.append(make_finding(f"hooks/{file}", f"{hook!r} is not a hook{hint}"))
+        message = f"{hook!r} is not a hook{hint}"
+        if strict:
+            findings.append(make_error(f"hooks/{file}", message))
+        else:  # A plan.sh may keep other scripts beside its hooks.
+            is_misspelt = hook != "reload" and suggestion not in (None, *plan_files.hook_files)
+            findings.append(make_warning(f"hooks/{file}", message, is_mistake=is_misspelt))
     return findings
 
 
@@ -413,8 +434,8 @@ def check_templates(
             continue
         if plan.build.format != "stead":  # Habitat could not even install that format.
             findings += _check_habitat_support(text, file)
-        if not strict and (line := find_joined_line(text, name=file)):
-            findings.append(make_warning(file, JOINED_LINES_WARNING, line))
+        if not strict:
+            findings += _check_joined_lines(text, file)
         if context is not None:
             optional_binds = [name for name in plan.binds_optional if name in text]
             # With an undefined name, rendering would fail whichever binds are present.
@@ -490,6 +511,17 @@ def _check_habitat_support(text: str, file: str) -> list[PlanFinding]:
     ]
 
 
+def _check_joined_lines(text: str, file: str) -> list[PlanFinding]:
+    """Warn about one tag that joins two lines, preferably one that changes their meaning."""
+    numbers, lines = list(iter_joined_lines(text, name=file)), text.split("\n")
+    for number in numbers:
+        earlier = (line for line in reversed(lines[: number - 1]) if line.strip())
+        previous = next((line for line in earlier if not line.lstrip().startswith("{{~")), ";")
+        if not TERMINATED_LINE.fullmatch(previous):
+            return [make_warning(file, JOINED_LINES_WARNING, number, is_mistake=True)]
+    return [make_warning(file, JOINED_LINES_WARNING, number) for number in numbers[:1]]
+
+
 def _check_leader_guards(text: str, file: str) -> list[PlanFinding]:
     """Warn about expressions that use a group's leader without testing that there is one."""
     return [
@@ -522,7 +554,8 @@ def check_shell_code(
             "the program runs in the background, so the supervisor cannot monitor it: "
             "run it in the foreground"
         )
-        findings.append(make_warning(file, message, line))
+        is_detached = text.split("\n")[line - 1].rstrip().endswith("&")  # An option is a guess.
+        findings.append(make_warning(file, message, line, is_mistake=is_detached))
     for unquoted in unquoted_in_shell(text, name=file):
         if _is_single_word(unquoted.expression, defaults or {}):
             continue

@@ -19,10 +19,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 
-from builder.execution.reporter import WARNING_PREFIX
 from builder.plan.source import Pin
 from builder.source import lfs
-from builder.source.folder import abbreviate_names
 from builder.source.https import resolve_and_validate
 from builder.source.scheme import FetchContext, FetchedFile
 from builder.source.tool import extract_error, run_tool
@@ -69,12 +67,6 @@ def fetch(pin: Pin, work_dir: Path, context: FetchContext) -> FetchedFile:
                     (f"{prefix}{path}/", submodule_url, submodule_commit)
                     for path, submodule_url, submodule_commit in repository.list_submodules()
                 ]
-    if pointers := find_lfs_pointers(archive):
-        advice = "git sources do not support Git LFS, so add these files as separate sources"
-        context.report(
-            f"{WARNING_PREFIX}{pin.locator} has Git LFS pointers without their content: "
-            f"{abbreviate_names(pointers)}; {advice}"
-        )
     return FetchedFile(archive, f"{name}-{pin.commit}.tar")
 
 

@@ -28,8 +28,9 @@ from builder.build_state import Session
 from builder.execution.builddir import remove
 from builder.execution.cross_compilation.binaries import describe_foreign_binaries
 from builder.execution.environment import release_to_epoch
+from builder.execution.faults import Fault
 from builder.execution.options import Options
-from builder.execution.reporter import WARNING_PREFIX
+from builder.execution.reporter import ADVICE_PREFIX, WARNING_PREFIX
 from builder.outputs.archive import find_parts_offset, write_package
 from builder.outputs.attestations import record
 from builder.outputs.attestations.checksums import Checksums, compute_checksums
@@ -49,6 +50,7 @@ from builder.runtimes.shared_libraries.needed_c_library import (
 )
 from builder.runtimes.shared_libraries.programs import MACHINES
 from builder.source.file_copy import copy_file
+from builder.steps.build_paths import check_build_path
 from builder.steps.conda_warnings import (
     iter_tool_warnings,
     list_server_warnings,
@@ -128,7 +130,7 @@ def prepare_tree(session: Session, tree: Path, report: Callable[[str], None]) ->
     elif session.dependencies.aliases:  # Habitat's own packages also run on hosts without Bash.
         adapt_hooks(session, tree)
     for warning in list_server_warnings(session, tree):
-        report(f"{WARNING_PREFIX}{warning}")
+        report(f"{ADVICE_PREFIX}{warning}")
     remove_secrets(session, tree)
     if session.plan.service is not None:
         link_data(tree, session.plan.service.data, session.root.service(session.plan.name))
@@ -194,8 +196,9 @@ def pack_tree(
         scan = scanner.finish(
             skip=METAFILES, service=service_of(session.ident, str(session.root.path))
         )
+        _check_build_paths(session, tree, scan.files_by_build_path)
         for warning in iter_tool_warnings(session, tree, scan.files_by_build_path):
-            report(f"{WARNING_PREFIX}{warning}")
+            report(f"{ADVICE_PREFIX}{warning}")
         relocatable = (
             has_relocations
             or rewrites_root
@@ -243,6 +246,13 @@ def pack_tree(
     )
     link_into_results(get_attestations_path(path), session.options.results)
     return artifact
+
+
+def _check_build_paths(session: Session, tree: Path, mentions: Sequence[Sequence[str]]) -> None:
+    """`mentions` lists the files that name each tool first, and the staging directory last."""
+    for tool, names in zip(session.dependencies.conda_tools, mentions, strict=False):
+        check_build_path(tree, tool.path, names, session.reporter)
+    check_build_path(tree, session.host_paths.destdir, mentions[-1], session.reporter)
 
 
 def _publish_root_paths(session: Session, tree: Path) -> bool:
@@ -329,7 +339,7 @@ def write_artifacts(
                 )
             checksums[cache_paths[format_]] = sums.result()
             if mode_warning and is_first:
-                report(f"{WARNING_PREFIX}{mode_warning}")
+                report(f"{ADVICE_PREFIX}{mode_warning}")
         for format_ in formats:
             # This fails if the release already exists with different content.
             add_to_cache(signed_paths[format_], cache_paths[format_])
@@ -444,9 +454,16 @@ def remove_secrets(session: Session, tree: Path) -> None:
         excluded_dirs=build_outputs,
         kept_files=kept_files,
     )
-    for text in (warning, redaction.format_warning(plan.folders)):
-        if text:
-            session.reporter.warning(text)
+    if warning:
+        session.reporter.warning(warning)
+    if omissions := redaction.format_warning(plan.folders):
+        from builder.steps.secret_removal.needed_secrets import list_needed_secrets  # This is slow.
+
+        if needed := list_needed_secrets(session, redaction):
+            omissions = f"the service uses {', '.join(needed)}, but Stead has {omissions}"
+            session.reporter.fault(Fault.OMITTED_SECRETS, omissions)
+        else:
+            session.reporter.advise(omissions)
 
 
 def add_plan_files(session: Session, tree: Path, report: Callable[[str], None]) -> None:
@@ -603,7 +620,7 @@ def is_relocatable(
     *root_matches, staging_matches = matches
     if staging_matches:
         report(
-            f"{WARNING_PREFIX}these files contain the path of the temporary build directory: "
+            f"{ADVICE_PREFIX}these files contain the path of the temporary build directory: "
             f"{', '.join(staging_matches)}"
         )
     referencing_files = sorted({file for hits in root_matches for file in hits})

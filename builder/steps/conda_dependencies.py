@@ -63,7 +63,7 @@ def resolve_with_conda(
         )
     environments = list_plan_environments(f"{plan.origin}/{plan.name}", resolved)
     for warning in describe_shadowing(environments):
-        reporter.warn_once(warning)
+        reporter.advise(warning)
     if environments or any(package.metadata.has_relocations for package in resolved.build_closure):
         from builder.conda.activate import activate_environments
 
@@ -133,7 +133,7 @@ def add_conda_dependencies(
             variables.update(plan.environment_push)
             warnings += describe_omissions(package.path, variables, context.cache)
         for warning in warnings:
-            reporter.warn_once(warning)
+            reporter.advise(warning)
         resolved = _add_package(resolved, environment, package, options.target)
     if lock_path and (added := [entry for entry in environments if entry not in locked]):
         add_to_lock(lock_path, added, reporter.note, keeps_replaced=is_running)

@@ -442,7 +442,7 @@ class ShellBuild(Struct):
                         f"archive {name}", "is a host file that is not visible in the sandbox"
                     ) from error
                 raise
-        warn = self.session.reporter.tee(self.log).warn
+        warn = self.session.reporter.tee(self.log).advise
         try:
             count = unpack(Path(f"/proc/self/fd/{fd}"), staging_dir, name=name, strip=0, warn=warn)
         finally:

@@ -14,9 +14,9 @@ from builder.execution.environment import select_native
 from builder.execution.faults import Fault
 from builder.execution.reporter import WARNING_PREFIX, Tee
 from builder.plan.private_names import ENV_FILE_NAME, is_example
-from builder.plan.source import LockSource
+from builder.plan.source import LockSource, Scheme
 from builder.runtimes.packaged_python.add import add_interpreter
-from builder.source import folder
+from builder.source import folder, lfs
 from builder.source.cache import sha256_of
 from builder.source.fetch import CachedSource, fetch_source
 from builder.source.file_copy import copy_file, copy_with_status
@@ -29,8 +29,8 @@ from steadlib.errors import ConflictError, PlanError, TrustError
 from steadlib.files import translate_os_errors
 
 
-def prepare_sources(session: Session) -> None:
-    """Fetch, verify and unpack all sources into the build directories."""
+def prepare_sources(session: Session) -> list[CachedSource]:
+    """Fetch, verify and unpack all sources into the build directories, and return the downloads."""
     with session.step("fetch") as log:
         downloads = fetch_all(session, log)
         for lock in session.plan.locks:
@@ -62,6 +62,25 @@ def prepare_sources(session: Session) -> None:
                     )
                 log.line(f"{lock.path}: installed packages into {lock.into}")
         unpack_all(session, downloads, log)
+    return downloads
+
+
+def check_lfs_pointers(session: Session, downloads: list[CachedSource]) -> None:
+    """Report the LFS pointers of Git sources that the plan has neither replaced nor removed."""
+    for download in downloads:
+        if download.pin.scheme is not Scheme.GIT:
+            continue
+        from builder.source.git import find_lfs_pointers  # Few plans have such a source.
+
+        directory = session.host_paths.src / download.source.into
+        names = find_lfs_pointers(download.path)
+        if pointers := [name for name in names if lfs.is_pointer_file(directory / name)]:
+            session.reporter.fault(
+                Fault.MISSING_FILES,
+                f"{download.pin.locator} has Git LFS pointers without their content: "
+                f"{folder.abbreviate_names(pointers)}; git sources do not support Git LFS, so add "
+                "these files as separate sources, or remove them in [steps] prepare",
+            )
 
 
 @contextmanager
@@ -201,7 +220,7 @@ def unpack_all(session: Session, downloads: list[CachedSource], log: Tee) -> Non
             strip = download.pin.strip
             if strip is None and download.filename.endswith(".whl"):
                 strip = 0  # A wheel's top-level directory is part of its content.
-            count = unpack(copy, src, into, name=download.filename, strip=strip, warn=log.warn)
+            count = unpack(copy, src, into, name=download.filename, strip=strip, warn=log.advise)
             log.line(f"{download.filename}: extracted {count} entries into {into}")
         else:
             with stage_source(session, download.filename, into) as destination:

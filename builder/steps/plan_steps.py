@@ -39,7 +39,8 @@ from builder.outputs.metadata import build_metadata
 from builder.plan.marker import MARKER
 from builder.runtimes.shared_libraries.conda_paths import needs_library_step, run_library_step
 from builder.steps.assemble import BuiltArtifact, assemble, remove_secrets
-from builder.steps.plan_sources import prepare_sources
+from builder.steps.plan_sources import check_lfs_pointers, prepare_sources
+from builder.steps.step_warnings import report_step_warnings
 from hart.target import host_target
 from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
@@ -56,8 +57,8 @@ def run(session: Session) -> BuiltArtifact:
         # This saves the first step from spawning mkdir.
         session.host_paths.out.mkdir(parents=True, exist_ok=True)
     try:
-        if session.plan.sources or session.plan.folders or session.plan.locks:
-            prepare_sources(session)
+        has_sources = session.plan.sources or session.plan.folders or session.plan.locks
+        downloads = prepare_sources(session) if has_sources else []
         for step in fields(session.plan.steps):
             if (
                 step.name == "check"
@@ -67,6 +68,8 @@ def run(session: Session) -> BuiltArtifact:
                 session.reporter.note(f"  check      {skip_reason}")
                 continue
             run_shell(session, step.name, getattr(session.plan.steps, step.name))
+            if step.name == "prepare":
+                check_lfs_pointers(session, downloads)
         if needs_library_step(session):
             with session.step("libraries") as log:
                 run_library_step(session, build_metadata(session, session.host_paths.out), log)
@@ -146,7 +149,7 @@ def run_shell(session: Session, step: str, script: str) -> None:
         )
     if exit_status.code != 0:
         raise build_step_error(session, step, exit_status, log.path)
-    session.reporter.show_step_warnings(log.path)
+    report_step_warnings(log.path, session.host_paths.src, session.reporter)
 
 
 def build_step_error(session: Session, step: str, exit_status: ExitStatus, log: Path) -> BuildError:

@@ -7,6 +7,7 @@ Together with the tilde, that removes both line breaks.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from hart.template.habitat import restore
@@ -21,8 +22,12 @@ JOINED_LINES_WARNING: Final = (
 
 def find_joined_line(text: str, *, name: str) -> int | None:
     """Return the line of the first such tag, or None. Raise TemplateError for invalid syntax."""
+    return next(iter_joined_lines(text, name=name), None)
+
+
+def iter_joined_lines(text: str, *, name: str) -> Iterator[int]:
     if "{{~" not in text:
-        return None
+        return
     text = restore(text)
     source = TemplateSource(name, text)
     content_start, content_end = len(text) - len(text.lstrip()), len(text.rstrip())
@@ -36,5 +41,4 @@ def find_joined_line(text: str, *, name: str) -> int | None:
             and tag.end < content_end
             and stands_alone(text, tag.at, tag.end)
         ):
-            return source.line_of(tag.at)
-    return None
+            yield source.line_of(tag.at)

@@ -1,7 +1,8 @@
 """Check that a package's interpreters and shared libraries will be found on other hosts.
 
-The build fails only if the package's own command cannot start even on the build machine. Other
-findings are warnings, because many working packages contain files that are never used.
+The build fails if the package's own command cannot start even on the build machine. A job that
+cannot start there is a fault, because no deployment runs it. Other findings are advice, because
+many working packages contain files that are never used.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from typing import Final, NamedTuple
 
 from builder.build_state import Session
 from builder.execution.environment import HOST_PATH
-from builder.execution.reporter import WARNING_PREFIX
+from builder.execution.faults import Fault
+from builder.execution.reporter import ADVICE_PREFIX, WARNING_PREFIX
 from builder.plan.marker import uses_host_runtime
 from builder.runtimes.shared_libraries.base_system import is_base_program
 from builder.runtimes.shared_libraries.installed_view import InstalledView
@@ -27,7 +29,7 @@ from builder.runtimes.shared_libraries.programs import MACHINES, map_elf_file
 from builder.source.folder import abbreviate_names
 from hart.installed.c_library import OLDEST_GLIBC, is_older, parse_version
 from hart.metafiles import Metadata
-from hart.runtime.processes import PROCESS_HOOK_PREFIX
+from hart.runtime.processes import PROCESS_HOOK_PREFIX, get_hook_name
 from hart.target import host_target
 from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
@@ -72,6 +74,8 @@ def check_can_run(
             next=_advise(session, fatal_needs),
             missing=sorted({need.name for need in fatal_needs}),
         )
+    if session.target == host_target():
+        _check_jobs(session, check, tree)
     needs = [need for file_needs in check.needs.values() for need in file_needs]
     missing = [need for need in needs if not need.is_on_build_machine]
     host_only = [need for need in needs if need.is_on_build_machine]
@@ -82,11 +86,24 @@ def check_can_run(
         ("found only on this machine, so other hosts may lack them", host_only),
     ):
         if group:
-            report(
-                f"{WARNING_PREFIX}{summary}: {_describe(group)}; next: {_advise(session, group)}"
-            )
+            report(f"{ADVICE_PREFIX}{summary}: {_describe(group)}; next: {_advise(session, group)}")
     if warning := _describe_new_glibc(session, view):
         report(f"{WARNING_PREFIX}{warning}")
+
+
+def _check_jobs(session: Session, check: _Check, tree: Path) -> None:
+    processes = session.plan.service.processes if session.plan.service else {}
+    for name in (name for name, process in processes.items() if process.schedule):
+        with translate_os_errors(tree):
+            needs = check.list_missing_for_hook(get_hook_name(name))
+        if uses_host_runtime(session.plan_text):
+            needs = [need for need in needs if need.is_library]
+        if needs:
+            session.reporter.fault(
+                Fault.MISSING_SOFTWARE,
+                f"the job {name} cannot start, even on this machine; not found: "
+                f"{_describe(needs)}; {_advise(session, needs)}",
+            )
 
 
 class _Check:
@@ -149,6 +166,27 @@ class _Check:
         if is_library or not all(missing):
             return []
         return [need for needs in missing for need in needs]
+
+    def list_missing_for_hook(self, name: str) -> list[Need]:
+        """Return what keeps the program of a hook from starting on the build machine."""
+        view = self._view
+        if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
+            return []
+        hook = f"{view.prefix}/hooks/{name}"
+        text = self._read_script(hook)
+        command = parse_command(text, view.prefix)
+        program = self._find_program(command)
+        if not program:
+            may_be_created = "/" in command and self._is_file(f"{view.prefix}/hooks/init")
+            return [] if may_be_created else list(self._examine_program(command, hook))
+        if not view.is_own(program):
+            return []
+        return [
+            need
+            for need in self._examine(view.resolve(program), self._read_script(program))
+            if not need.is_on_build_machine
+            and not (SETS_LIBRARY_PATH if need.is_library else SETS_PATH).search(text)
+        ]
 
     def _list_missing_scripts(self) -> list[Need]:
         """Return the absent files that workers and jobs would run. No deployment tests a job."""

@@ -1,0 +1,195 @@
+"""A build for a fleet fails for a fault, and is silent about what correct plans have too."""
+
+import io
+import subprocess
+import tarfile
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from builder.build import build
+from builder.execution.faults import Fault
+from builder.execution.reporter import Reporter
+from builder.plan.checks import check_plan_directory
+from builder.plan.folder import read_folder
+from builder.plan.plan_toml import read_plan
+from builder.source import git
+from builder.source.scheme import FetchedFile
+from builder.steps.assemble import write_files
+from builder.steps.build_paths import check_build_path
+from builder.steps.step_warnings import UNBUILT_PROJECT
+from steadlib.errors import BuildError
+from tests.support.builder.workshop import Workshop
+
+pytestmark = pytest.mark.slow
+
+REPOSITORY = Path(__file__).parents[3]
+PACKAGE = '[package]\nname = "app"\nversion = "1"\n'
+SERVICE = '[service]\nrun = "exec sleep 100"\n'
+COPY = """[[source]]\nfolder = "."\n[steps]\ninstall = 'cp -R . "$out/app"'\n"""
+SHELL_PLAN = """
+    pkg_name=app
+    pkg_version=1
+    pkg_svc_run="sleep 100"
+    do_build() { :; }
+    do_install() { :; }
+    """
+POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{7:064}\nsize 48213\n"
+KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n-----END PRIVATE KEY-----\n"
+PRINT_UNBUILT = f"[steps]\nbuild = \"echo 'stead: warning: {UNBUILT_PROJECT}'\"\n"
+
+
+@pytest.fixture
+def deploy(tmp_path, capsys):
+    """Return a function that builds as `stead apply` does, and returns the fault or ""."""
+    workshop = Workshop(tmp_path)
+
+    def run(text, files, *, file="plan.toml", **options):
+        directory = workshop.plan(text, file=file, **files)
+        for arguments in (["init", "-q"], ["add", "."]):
+            subprocess.run(["git", *arguments], cwd=directory, check=True)
+        reporter = Reporter(is_brief=True, refused_faults=list(Fault))
+        try:
+            build(directory, replace(workshop.options, **options), reporter)
+        except BuildError as error:
+            assert not workshop.leftovers()
+            return error.data["fault"]
+        assert "warning" not in capsys.readouterr().err
+        return ""
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("text", "files", "is_fault"),
+    [
+        (SERVICE, {"Hooks__init": "#!/bin/sh\n"}, True),
+        (SERVICE, {"default_dot_toml": 'path = "{{pkg.svc_data_path}}/a"\n'}, True),
+        (SERVICE + '[environment.set]\nCACHE = "$HOME/cache"\n', {}, True),
+        (SERVICE + '[process.report]\nrun = "sleep 1 &"\nevery = "1h"\n', {}, True),
+        (SERVICE + '[environment.set]\nLOG_FORMAT = "$remote_addr"\n', {}, False),
+        (SERVICE, {"Config__a": ""}, False),
+        ('[service]\nrun = "exec sleep {{cfg.time}}"\n', {"default_dot_toml": 'time = "9"'}, False),
+    ],
+)
+def test_only_a_certain_mistake_in_a_plan_is_refused(deploy, text, files, is_fault):
+    assert deploy(PACKAGE + text, files) == (Fault.PLAN_MISTAKES if is_fault else "")
+
+
+@pytest.mark.parametrize(
+    ("files", "is_fault"),
+    [
+        ({"hooks__health-chek": "#!/bin/sh\n"}, True),
+        ({"hooks__reload": "#!/bin/sh\n"}, False),
+        ({"config__a": "# Limits\n{{~#if cfg.a}}\nlimit 1\n{{~/if}}\nend\n"}, True),
+        ({"config__a": "a 1;\n{{~#if cfg.a}}\nlimit 1;\n{{~/if}}\nend;\n"}, False),
+    ],
+)
+def test_only_a_certain_mistake_in_a_shell_plan_is_refused(deploy, files, is_fault):
+    assert deploy(SHELL_PLAN, files, file="plan.sh") == (Fault.PLAN_MISTAKES if is_fault else "")
+
+
+def test_the_ready_made_plans_and_the_examples_have_no_mistakes():
+    files = [
+        file for top in ("plans", "examples") for file in REPOSITORY.glob(f"{top}/**/plan.toml")
+    ]
+    assert files
+    for file in files:
+        plan = read_plan(file.read_text(), thing=str(file))
+        folder = read_folder(file.parent, schema_file=plan.schema_file)
+        findings = check_plan_directory(plan, folder, strict=True)
+        assert not [finding for finding in findings if finding.is_mistake], file
+
+
+@pytest.mark.parametrize(
+    ("command", "is_fault"),
+    [("no-such-program", True), ("{{pkg.path}}/app/report", True), ("sleep 1", False)],
+)
+def test_a_job_that_cannot_start_is_refused(deploy, command, is_fault):
+    """The package always has a script without its interpreter, which only one job runs."""
+    steps = COPY.replace("cp -R", "chmod +x report; cp -R")
+    job = f'[process.report]\nrun = "exec {command}"\nevery = "1h"\n'
+    fault = deploy(PACKAGE + SERVICE + steps + job, {"report": "#!/no/such/interpreter\n"})
+    assert fault == (Fault.MISSING_SOFTWARE if is_fault else "")
+
+
+@pytest.mark.parametrize(
+    ("step", "is_fault"),
+    [
+        ('echo "#!$out/bin/python" > "$out/bin/migrate"', True),
+        ('echo "#!$out/bin/python" > "$out/bin/unused"', False),
+        ('echo "# Built in $out" > "$out/bin/migrate"', False),
+    ],
+)
+def test_a_hook_that_needs_the_build_directory_is_refused(deploy, step, is_fault):
+    steps = f"""[steps]\ninstall = 'mkdir "$out/bin"; {step}'\n"""
+    hook = {"hooks__post-run": '#!/bin/sh\n"{{pkg.path}}/bin/migrate"\n'}
+    fault = deploy(PACKAGE + SERVICE + steps, hook, sandbox=False)
+    assert fault == (Fault.MISSING_SOFTWARE if is_fault else "")
+
+
+def test_a_command_that_links_to_a_build_tool_is_refused_once_a_hook_runs_it(tmp_path):
+    tools, reporter = tmp_path / "tools", Reporter(refused_faults=list(Fault))
+    write_files(tmp_path, {"hooks/post-run": b"# node is not used\n", "bin/other": b""})
+    (tmp_path / "bin/node").symlink_to(tools / "bin/node")
+    check_build_path(tmp_path, tools, ["bin/node"], reporter)
+    write_files(tmp_path, {"hooks/post-run": b"node migrate.js\n"})
+    with pytest.raises(BuildError):
+        check_build_path(tmp_path, tools, ["bin/node"], reporter)
+
+
+@pytest.mark.parametrize(
+    ("files", "keys", "is_fault"),
+    [
+        ({"sign_dot_pem": KEY, "app_dot_py": 'open("sign.pem")'}, (), True),
+        ({"sign_dot_pem": KEY, "test_app_dot_py": 'open("sign.pem")'}, (), False),
+        ({"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": 'get("MAIL_TOKEN")'}, (), True),
+        (
+            {"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": 'get("MAIL_TOKEN")'},
+            ("env.MAIL_TOKEN",),
+            False,
+        ),
+        ({"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": ""}, (), False),
+    ],
+)
+def test_an_omitted_secret_is_refused_if_the_code_uses_it(deploy, files, keys, is_fault):
+    fault = deploy(PACKAGE + SERVICE + COPY, files, provided_keys=keys)
+    assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_fault"),
+    [('build-backend = "maturin"', True), ('build-backend = "poetry.core.masonry.api"', False)],
+)
+def test_an_unbuilt_python_project_is_refused_if_it_generates_code(deploy, settings, is_fault):
+    text = PACKAGE + '[[source]]\nfolder = "."\n' + PRINT_UNBUILT
+    fault = deploy(text, {"pyproject_dot_toml": f"[build-system]\n{settings}\n"})
+    assert fault == (Fault.MISSING_FILES if is_fault else "")
+
+
+def test_an_lfs_pointer_of_a_git_source_is_refused_until_it_is_removed(deploy, monkeypatch):
+    def fetch(_pin, work_dir, _context):
+        with tarfile.open(work_dir / "site.tar", "w") as archive:
+            pointer, link = tarfile.TarInfo("site/logo.png"), tarfile.TarInfo("site/install-sh")
+            pointer.size = len(POINTER)
+            link.type, link.linkname = tarfile.SYMTYPE, "/usr/share/automake/install-sh"
+            archive.addfile(pointer, io.BytesIO(POINTER.encode()))
+            archive.addfile(link)
+        return FetchedFile(work_dir / "site.tar", "site.tar")
+
+    monkeypatch.setattr(git, "fetch", fetch)
+    text = PACKAGE + f'[[source]]\ngit = "https://example.org/site.git"\ncommit = "{"a" * 40}"\n'
+    assert deploy(text, {}) == Fault.MISSING_FILES
+    assert deploy(text, {}) == Fault.MISSING_FILES  # The source now comes from the cache.
+    assert not deploy(text + '[steps]\nprepare = "rm logo.png"\n', {})
+
+
+def test_an_ordinary_build_shows_the_advice_that_a_brief_one_omits(tmp_path, capsys):
+    workshop = Workshop(tmp_path)
+    steps = """[steps]\ninstall = 'touch "$out/private"; chmod 600 "$out/private"'\n"""
+    directory = workshop.plan(PACKAGE + steps)
+    build(directory, workshop.options, Reporter(is_brief=True))
+    assert "private" not in capsys.readouterr().err
+    workshop.build(directory)
+    assert "private" in capsys.readouterr().err
