@@ -7,6 +7,7 @@ supervisor/features/fleet/electors.py).
 - The electors are the listed hosts of a service's `electors` roles, once all of them are in the
   ring. If no such host is listed, they are an odd number of the instances of those AWS roles.
 - If the electors cannot be chosen yet, a note says why, and the earlier choice stays declared.
+  The group then has no leader or lacks a listed host, so a command that waits fails.
 - `electors = []` declares none, which leaves the electorate as it is.
 - The declaration records the version of the electorate that it overwrites. A manual change after
   that version holds until the file is applied again.
@@ -38,11 +39,15 @@ from supervisor.model.spec.spec import Topology
 
 
 class ElectorPlan(Struct, frozen=True):
-    """The electors to declare by group, the steps that this amounts to, and notes for the user."""
+    """The electors to declare by group, the steps that this amounts to, and notes for the user.
+
+    `drift` has the differences from the file that the declared electors do not resolve.
+    """
 
     electors: dict[str, DeclaredElectors]
     steps: list[Step]
     notes: list[str]
+    drift: list[str]
 
 
 class Choice(Struct, frozen=True):
@@ -51,11 +56,12 @@ class Choice(Struct, frozen=True):
     members: frozenset[str] = frozenset()
     are_instances: bool = False
     notes: tuple[str, ...] = ()
+    drift: tuple[str, ...] = ()
 
 
 def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) -> ElectorPlan:
     """Compare the file's electors with the ring's. `declaration` identifies the file's hosts."""
-    plan = ElectorPlan({}, [], [])
+    plan = ElectorPlan({}, [], [], [])
     for name, service in sorted(fleet.services.items()):
         group = str(service.spec.service_group)
         previous = state.fleet.declaration.electors.get(group)
@@ -70,6 +76,7 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             continue
         choice = choose_electors(fleet, name, declaration, state)
         plan.notes.extend(choice.notes)
+        plan.drift.extend(choice.drift)
         electors = state.get_group(group).electors
         if lacks_majority(electors, state) and not is_electorate_unused(group, state):
             plan.notes.append(
@@ -183,15 +190,18 @@ def choose_among_instances(group: str, instances: set[str], state: RingState) ->
     wanted = choose_instances(current, instances, state)
     if reason := explain_delay(current, wanted, state):
         return Choice(notes=(f"the electors of {group} are not set, because {reason}",))
-    notes = []
+    notes, drift = [], []
     if set(filter(state.is_reachable, wanted)) - instances:
-        notes.append(f"{group} keeps its electors until enough instances can replace them")
+        drift.append(
+            f"{group} keeps electors without its roles, because too few instances can replace "
+            "them; next: run three instances, and apply the file again"
+        )
     if len(wanted) < INSTANCE_ELECTORS:
         notes.append(
             f"{group} cannot elect a leader again if it loses an elector; "
             "next: run three instances, and apply the file again"
         )
-    return Choice(frozenset(wanted), are_instances=True, notes=tuple(notes))
+    return Choice(frozenset(wanted), are_instances=True, notes=tuple(notes), drift=tuple(drift))
 
 
 def choose_instances(current: set[str], instances: set[str], state: RingState) -> set[str]:

@@ -30,7 +30,7 @@ from stead.fleet.ring import RingState
 from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
 from stead.fleet.secrets.rotation import plan_outages
-from stead.fleet.steps import RISK_ACTION, Step
+from stead.fleet.steps import RISK_ACTION, Step, plan_risk
 from supervisor.features.certificates.messages import CertificateList
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import describe
@@ -121,6 +121,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     if steps:
         risks = [*inputs.risks, *secrets.risks, *plan_outages(secrets.inputs, verdicts)]
         risks += plan_data_risks(fleet, new, state)
+        risks += _plan_unchecked_settings(inputs, groups)
         steps += [replace(risk, is_removal=not inputs.is_rollback) for risk in risks]
         new = replace(new, electors=electors.electors)
     else:
@@ -145,8 +146,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         successors=successors,
         has_unchecked_groups=bool(unchecked),
         steps=list(map(hide_placeholders, steps)),
-        drift=[*describe(findings), *secrets.drift],
-        unmet=list(secrets.drift),
+        drift=[*describe(findings), *secrets.drift, *electors.drift],
+        unmet=[*secrets.drift, *electors.drift],
         notes=[
             *placement.suggest_members(new, state),
             *secrets.notes,
@@ -172,11 +173,39 @@ def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
     notes = []
     for group in inputs.declaration.list_groups():
         service = inputs.declaration.find_service(group)
-        ident = service.parse().ident if service is not None else None
-        if ident is not None and is_bundled(ident):
-            continue  # The responding host has this package only if it runs it.
-        if ident is not None and ident.version == UNBUILT_VERSION:
+        if service is not None and service.parse().ident.version == UNBUILT_VERSION:
             notes.append(f"{group} is validated only after its build")
-        elif reason := inputs.verdicts[group].unchecked_reason:
+        elif reason := _explain_unreadable_package(inputs, group):
             notes.append(f"{group} is not validated yet: {reason}")
     return notes
+
+
+def _explain_unreadable_package(inputs: PlanInputs, group: str) -> str:
+    """Return why a group's package cannot be read although it should exist, or ""."""
+    if (service := inputs.declaration.find_service(group)) is not None:
+        ident = service.parse().ident
+        # The responding host has a bundled package only if it runs it.
+        if is_bundled(ident) or ident.version == UNBUILT_VERSION:
+            return ""
+    return inputs.verdicts[group].unchecked_reason
+
+
+def _plan_unchecked_settings(inputs: PlanInputs, groups: GroupPlan) -> list[Step]:
+    """Return a risk for each changing group whose names cannot be compared with its package.
+
+    Other hosts may be able to read the package, and would then ignore a misspelt name.
+    """
+    changing = {step.subject for step in groups.steps}
+    risks = []
+    for group in inputs.declaration.list_groups():
+        service = inputs.declaration.find_service(group)
+        spec = service.parse() if service is not None else None
+        is_new = spec is not None and inputs.state.fleet.declaration.find_service(group) is None
+        names_processes = spec is not None and bool(spec.placement or spec.instances)
+        has_names = names_processes or bool(inputs.verdicts[group].config.strip())
+        is_changing = is_new or group in changing
+        if has_names and is_changing and _explain_unreadable_package(inputs, group):
+            reason = "its package cannot be read, so a misspelt key or process would be ignored"
+            advice = "upload the package first"
+            risks.append(plan_risk(f"unvalidated settings of {group}", reason, advice))
+    return risks

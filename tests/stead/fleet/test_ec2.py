@@ -23,6 +23,7 @@ from tests.support.sim.fleet.fleet_files import (
     refuse,
 )
 from tests.support.sim.fleet.instances import (
+    ACCOUNT,
     FILE,
     await_in_service,
     fleet,
@@ -453,3 +454,43 @@ def test_a_role_with_fewer_instances_than_the_file_says_is_no_success(fleet):
 
     await_in_service(launch(fleet, "web"), "web")
     apply(fleet, text)
+
+
+@pytest.mark.long
+def test_electors_that_cannot_be_chosen_in_a_partition_are_no_success(fleet):
+    for role in ("db", "web", "db", "db"):
+        await_in_service(launch(fleet, role))
+    fleet.isolate(fleet.hosts[0])
+    fleet.wait(120)
+    apply(fleet, LEADER, "--yes", "--wait=120", code=7)
+    assert not list_electors(fleet.hosts[0])
+
+
+@pytest.mark.long
+def test_electors_of_a_role_without_instances_are_no_success(fleet):
+    for role in ("db", "web"):
+        await_in_service(launch(fleet, role))
+    text = LEADER.replace('"leader"', '"leader"\nelectors = ["vote"]')
+    apply(fleet, text + f'[role.vote]\naws = {{ account = "{ACCOUNT}" }}', "--wait=120", code=7)
+    assert not list_electors(fleet.hosts[0])
+
+
+@pytest.mark.long
+def test_electors_that_too_few_instances_can_replace_are_no_success(fleet):
+    hosts = [await_in_service(launch(fleet, "db")) for _ in range(3)]
+    await_in_service(launch(fleet, "web"))
+    apply(fleet, LEADER)
+    apply(fleet, LEADER.replace('"leader"', '"leader"\nelectors = ["web"]'), "--yes", code=7)
+    assert list_electors(hosts[0]) == list_ids(hosts)
+    apply(fleet, LEADER, "--yes")
+
+
+@pytest.mark.long
+def test_electors_without_a_reachable_majority_are_no_success(fleet):
+    hosts = [await_in_service(launch(fleet, "db")) for _ in range(3)]
+    await_in_service(launch(fleet, "web"))
+    apply(fleet, LEADER)
+    for host in hosts[1:]:
+        fleet.isolate(host)
+    fleet.wait(120)
+    apply(fleet, LEADER, "--yes", "--wait=120", code=7)

@@ -308,3 +308,43 @@ def test_a_webhook_that_the_file_has_not_declared_is_left_alone(fleet, webhook):
     apply(fleet, SERVICE + ON_BOTH)
     fleet.wait(60)
     assert has_webhook(fleet)
+
+
+def test_a_reader_that_loses_the_role_but_keeps_the_service_is_no_success(fleet):
+    h1, h2 = fleet.hosts
+    apply(fleet, FILE + ON_BOTH, "--yes")
+    run(h2, "svc", "load", "--force", "t/web", "--health-check-interval", "7")
+    fleet.wait(30)
+    for _ in range(2):  # The second command finds nothing to change.
+        apply(fleet, FILE + ON_H1, "--yes", code=7)
+        fleet.wait(60)
+    assert h2.serves(password=read(h1))
+    assert list_readers(h1) == ["h1", "h2"]
+    assert h1.stead("fleet", "status", "--check").returncode
+
+    run(h2, "svc", "unload", "t/web")
+    fleet.wait(60)
+    assert list_readers(h1) == ["h1"]
+    apply(fleet, FILE + ON_H1)
+    run(h1, "fleet", "status", "--check")
+
+
+def test_an_unreachable_reader_without_the_role_is_removed_when_it_returns(fleet):
+    h1, h2 = fleet.hosts
+    apply(fleet, FILE + ON_BOTH, "--yes")
+    h2.power_off()
+    fleet.wait(60)
+    apply(fleet, FILE + ON_H1, "--yes", "--wait=0")
+    fleet.wait(120)
+    assert list_readers(h1) == ["h1", "h2"]
+    h2.power_on()
+    fleet.until("h2 is no reader", lambda: list_readers(h1) == ["h1"], within_s=300)
+
+
+def test_a_reader_that_stays_because_no_other_is_reachable_is_no_success(fleet):
+    h1, h2 = fleet.hosts
+    apply(fleet, FILE + ON_BOTH, "--yes")
+    h2.power_off()
+    fleet.wait(60)
+    apply(fleet, FILE + ON_H2, "--yes", "--wait=60", code=7)
+    assert list_readers(h1) == ["h1", "h2"]

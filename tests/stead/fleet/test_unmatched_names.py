@@ -42,3 +42,11 @@ def test_config_apply_counts_the_hosts_of_a_group_that_takes_turns(fleet):
         "silent": [],
     }
     assert {key: result[key] for key in counts} == counts
+
+
+def test_settings_for_an_unreadable_package_need_confirmation(fleet):
+    text = FILE.replace("t/web", "t/later")
+    refuse(fleet, text + '[config."web.default"]\nwrod = "a"', 6)
+    refuse(fleet, text + 'run_on.digets = ["h1"]', 6)
+    apply(fleet, text, "--wait=60", code=7)  # It has no names, and the hosts report the package.
+    apply(fleet, text + '[config."web.default"]\nword = "a"', "--yes", "--wait=0")
