@@ -9,8 +9,12 @@ from __future__ import annotations
 import hmac
 
 from stead.fleet.data_keys import PLACE_SUFFIX
+from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
+from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.local_keys import (
     KEY_VARIABLE,
+    build_unkept_key_error,
+    can_keep_key,
     get_backup_keys_path,
     read_local_keys,
     read_supplied_keys,
@@ -37,6 +41,14 @@ def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
         return supplied
     stored = filter(None, [stack_key, *read_local_keys(fleet + PLACE_SUFFIX)])
     return list(dict.fromkeys(stored))
+
+
+def refuse_unkept_key(fleet: FleetFile) -> None:
+    """Raise an error if a key that is generated now could be lost without the backups."""
+    is_folder = BackupPlace.parse(fleet.backups.place).kind == "folder"
+    is_beside_backups = is_folder and LOCAL_HOST in fleet.hosts
+    if not is_beside_backups and not can_keep_key():
+        raise build_unkept_key_error(fleet.name)
 
 
 def save_new_key(fleet: str, key: str) -> None:

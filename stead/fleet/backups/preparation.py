@@ -19,7 +19,7 @@ from stead.fleet import placement
 from stead.fleet.backups import keys
 from stead.fleet.backups.access import obtain_access
 from stead.fleet.data_keys import ACCESS_SECRET
-from stead.fleet.fleet_file import LOCAL_HOST, FleetFile, SecretEntry, SecretKey, to_variable
+from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import Inputs
 from stead.hosts.backups import local_keys
@@ -140,11 +140,8 @@ class BackupPreparation:
 
     def _begin_location(self, candidates: Sequence[str]) -> FleetFile:
         """Use the first key that fits the location. Without any, a new one must fit."""
-        # A fleet that backs up to this very machine cannot lose the key without the backups.
-        is_on_this_machine = LOCAL_HOST in self._fleet.hosts and self._place.kind == "folder"
-        may_generate = self._is_dry_run or is_on_this_machine or local_keys.can_keep_key()
-        if not candidates and not may_generate:
-            raise local_keys.build_unkept_key_error(self._fleet.name)
+        if not candidates and not self._is_dry_run:
+            keys.refuse_unkept_key(self._fleet)
         *preferred, last = candidates or [local_keys.generate_key()]
         for key in preferred:
             try:

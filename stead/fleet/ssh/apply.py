@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
+from stead.fleet.backups.keys import list_available_keys, refuse_unkept_key
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.site import HostSteps, Site
 from stead.fleet.placement import HostSetup
@@ -121,6 +122,8 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
     if setup.is_new_ring:
         plan_new_ring(fleet, options, hostnames)
+        if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
+            refuse_unkept_key(fleet)
         steps[:0] = setup.plan_replacement()
     elif state is not None and state.fleet.revision:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)

@@ -35,6 +35,8 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
     ann.commit(
         "fleet.toml", "\n[hosts]", f'backup-to = "{lab.create_bucket("backups")}"\n\n[hosts]'
     )
+    ann.run("apply", code=Exit.USAGE)  # Nobody would have a key that is generated now.
+    assert lab.run(first, "test -e /hab").returncode == 1
     ann.env |= ACCESS_KEYS | BACKUP_KEY
     ann.run("apply")
     ann.run("backup", "--test")
@@ -57,6 +59,8 @@ def test_the_repository_and_the_backup_key_rebuild_a_fleet_on_new_hosts(lab, ann
     list_hosts(bob, {third: ["web", "db", "cache"], fourth: ["web", "db"]})
     for domain in (SHOP, NOTES):
         lab.point_dns(domain, *new_hosts)
+    bob.run("apply", "--yes", code=Exit.USAGE)
+    bob.env["STEAD_BACKUP_KEY"] = "6" * 64
     bob.run("apply", "--yes", code=Exit.DENIED)
     bob.env |= BACKUP_KEY
 
