@@ -5,6 +5,7 @@ import re
 from contextlib import closing
 from http.client import HTTPConnection
 
+from supervisor.features.web_base.context import build_cookie_name
 from tests.support.network_isolation import entered
 
 DASHBOARD_PORT = 9631
@@ -26,7 +27,8 @@ class Displays:
         if not self._token:
             self._token = self._run(host, "stead sup token create --name soak --role view").strip()
         connection = HTTPConnection("127.0.0.1", DASHBOARD_PORT, timeout=TIMEOUT_S)
-        headers = {"Accept": "text/html", "Authorization": f"Bearer {self._token}"}
+        cookie = build_cookie_name(f"127.0.0.1:{DASHBOARD_PORT}")
+        headers = {"Accept": "text/html", "Cookie": f"{cookie}={self._token}"}
         with entered(self._lab.get_namespace(host)), closing(connection):
             connection.request("GET", "/", headers=headers)
             response = connection.getresponse()
