@@ -200,7 +200,7 @@ class Notifier(HostPart):
         }
         if returned and returned != labels:
             return event
-        outcome = "reachable again" if returned else "no longer in the ring"
+        outcome = "reachable again" if returned else "no longer in use"
         return replace(event, detail={**event.detail, "outcome": outcome})
 
     def _start_monitoring(self, now: float) -> None:

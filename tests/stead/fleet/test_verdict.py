@@ -197,3 +197,20 @@ def test_a_service_without_a_host_is_no_success(fleet):
     assert list_unmet(fleet, 12) == [("placement", "mail.default", "")]
     assert list_incidents(fleet) == [("mail.default",)]
     apply(fleet, text + 'desired_state = "down"\n', "--yes")
+
+
+def test_the_incident_of_a_lost_host_ends_when_the_file_replaces_it(fleet):
+    _, unlisted = fleet.add_hosts(2)
+    fleet.wait(5)
+    apply(fleet, FILE.replace("[service.db]", 'h3 = ["web"]\n[service.db]'), "--yes")
+    fleet.hosts[2].power_off()
+    fleet.wait(60)
+    assert [host[:2] for _, host in list_incidents(fleet)] == ["h3"]
+
+    apply(fleet, FILE, "--yes")
+    fleet.wait(10)
+    assert list_incidents(fleet) == []
+
+    unlisted.power_off()  # The file says nothing about this host.
+    fleet.wait(60)
+    assert [host[:2] for _, host in list_incidents(fleet)] == ["h4"]

@@ -38,4 +38,7 @@ class VerdictReviewer(SymptomReviewer):
         if not view.declaration.services:
             return Additions()
         verdict = judge(gather_evidence(view, symptoms))
-        return find_additions(verdict, {host.label: host.name for host in view.hosts})
+        names = {host.label: host.name for host in view.hosts}
+        former_ids = view.declaration.former_hosts
+        former_hosts = {host.label for host in view.hosts if host.member_id in former_ids}
+        return find_additions(verdict, names, former_hosts)

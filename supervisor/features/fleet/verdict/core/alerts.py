@@ -2,11 +2,12 @@
 
 Most failures have a symptom of their own. This module adds one for each other failed requirement,
 except for what an operator has done on purpose, and names the causes that lie in another group.
+The loss of a host is no incident once the file has given it up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -29,13 +30,18 @@ REPORT_AFTER_S: Final = 45.0  # This is longer than an election, or a restart an
 
 
 class Additions(Struct, frozen=True, kw_only=True):
-    """What a verdict adds to the symptoms. `cause_keys` maps a symptom's key to its cause's."""
+    """What a verdict adds to the symptoms.
+
+    `cause_keys` maps a symptom's key to its cause's. The symptoms in `dismissed_keys` have ended.
+    """
 
     symptoms: Sequence[Symptom] = ()
     cause_keys: Mapping[str, str] = {}
+    dismissed_keys: frozenset[str] = frozenset()
 
     def apply(self, symptoms: Sequence[Symptom]) -> list[Symptom]:
-        everything = [*symptoms, *self.symptoms]
+        kept = [symptom for symptom in symptoms if symptom.key not in self.dismissed_keys]
+        everything = [*kept, *self.symptoms]
         keys = {symptom.key for symptom in everything}
         return [
             replace(symptom, cause_key=self.cause_keys[symptom.key])
@@ -45,8 +51,14 @@ class Additions(Struct, frozen=True, kw_only=True):
         ]
 
 
-def find_additions(verdict: Verdict, names: Mapping[str, str]) -> Additions:
-    """Return the additions. `names` has each host's name by its label."""
+def find_additions(
+    verdict: Verdict, names: Mapping[str, str], former_hosts: Collection[str]
+) -> Additions:
+    """Return the additions.
+
+    `names` has each host's name by its label, and `former_hosts` has the labels of the hosts that
+    were removed from the file.
+    """
     added = {
         item: _build_symptom(item, names.get(item.host, item.host), verdict.now)
         for item, root in verdict.roots.items()
@@ -63,7 +75,14 @@ def find_additions(verdict: Verdict, names: Mapping[str, str]) -> Additions:
         if is_elsewhere and get_key(item) not in ("", get_key(root)):
             cause_keys[get_key(item)] = get_key(root)
     unique = {symptom.key: symptom for symptom in added.values()}
-    return Additions(symptoms=list(unique.values()), cause_keys=cause_keys)
+    dismissed_keys = frozenset(
+        item.incident_key
+        for item in verdict.roots
+        if item.kind is ProblemKind.HOST_RETIRED and item.host in former_hosts
+    )
+    return Additions(
+        symptoms=list(unique.values()), cause_keys=cause_keys, dismissed_keys=dismissed_keys
+    )
 
 
 def _build_symptom(observation: Observation, host_name: str, now: float) -> Symptom:
