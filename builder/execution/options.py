@@ -74,11 +74,13 @@ class Options:
         """The directories that builds write to, which are never treated as build inputs."""
         return self.root.path, self.results
 
+    def sets(self, variable: str) -> bool:
+        """Return whether the deployment sets a variable of the application."""
+        return variable.upper() in {key.removeprefix("env.").upper() for key in self.provided_keys}
+
     def provides(self, variable: str) -> bool:
-        """Return whether the deployment sets or generates a variable of the application."""
-        provided = {key.removeprefix("env.").upper() for key in self.provided_keys}
-        is_generated = self.generates_secrets and is_internal_secret(variable)
-        return variable.upper() in provided or is_generated
+        """Return whether the deployment sets a variable, or generates it for a plan that asks."""
+        return self.sets(variable) or (self.generates_secrets and is_internal_secret(variable))
 
 
 def parse_formats(choice: str) -> tuple[PackageFormat, ...]:

@@ -14,7 +14,8 @@ from typing import Final
 from builder.build_state import Session
 from builder.detect.application import TEST_PATH
 from builder.detect.file_names import SOURCE_SUFFIXES
-from builder.detect.reader import read_snapshot
+from builder.detect.reader import SKIPPED_DIRECTORIES, read_source_text
+from builder.inputs.scope import walk_filtered
 from builder.steps.secret_removal.public_part import (
     SETTINGS_FILES,
     TOOL_CONFIG_FILES,
@@ -31,10 +32,7 @@ def list_needed_secrets(session: Session, redaction: RedactionResult) -> list[st
     """Return the removed files and variables that the service uses, and that nothing replaces."""
     if session.plan.service is None:
         return []
-    snapshot = read_snapshot(session.plan_location.application, without=session.options.output_dirs)
-    sources = snapshot.iter_sources(*SOURCE_SUFFIXES)
-    code = [text for path, text in sources if not TOOL_CODE.search(path)]
-    folder = session.plan_files
+    code, folder = _read_code(session), session.plan_files
     templates = [
         data.decode("utf-8", "replace")
         for data in (*folder.hooks.values(), *folder.config.values())
@@ -50,9 +48,22 @@ def list_needed_secrets(session: Session, redaction: RedactionResult) -> list[st
         for name in _iter_removed_variables(session, redaction)
         if _is_named(name, code)
         and not _is_named(name, plan_texts)
-        and not session.options.provides(name)
+        and not session.options.sets(name)
     ]
     return list(dict.fromkeys([*files, *variables]))
+
+
+def _read_code(session: Session) -> list[str]:
+    """Return the application's source code, without that of tests and development tools."""
+    application = session.plan_location.application
+    paths = walk_filtered(application, session.options.output_dirs)
+    names = (str(path.relative_to(application)) for path in paths if path.suffix in SOURCE_SUFFIXES)
+    return [
+        read_source_text(application / name)[0] or ""
+        for name in names
+        if not (TEST_PATH.search(name) or TOOL_CODE.search(name))
+        and SKIPPED_DIRECTORIES.isdisjoint(name.split("/"))
+    ]
 
 
 def _iter_removed_variables(session: Session, redaction: RedactionResult) -> Iterator[str]:

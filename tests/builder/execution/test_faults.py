@@ -151,10 +151,12 @@ def test_a_command_that_links_to_a_build_tool_is_refused_once_a_hook_runs_it(tmp
             False,
         ),
         ({"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": ""}, (), False),
+        # Nothing generates a secret that the plan does not declare.
+        ({"_dot_env": "SECRET_KEY=abc123def", "app_dot_py": 'get("SECRET_KEY")'}, (), True),
     ],
 )
 def test_an_omitted_secret_is_refused_if_the_code_uses_it(deploy, files, keys, is_fault):
-    fault = deploy(PACKAGE + SERVICE + COPY, files, provided_keys=keys)
+    fault = deploy(PACKAGE + SERVICE + COPY, files, provided_keys=keys, generates_secrets=True)
     assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
 
 
