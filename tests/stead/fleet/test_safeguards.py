@@ -144,13 +144,14 @@ def test_a_removed_service_that_a_host_keeps_is_drift(fleet):
     apply(fleet, SERVICE.replace("[]", '["web"]'))
     run(fleet.hosts[1], "svc", "load", "--force", "t/web", "--health-check-interval", "7")
     fleet.wait(20)
-    apply(fleet, SERVICE, "--yes")
+    apply(fleet, SERVICE, "--yes", code=7)
     assert plan(fleet, SERVICE) == {}
 
 
 def test_a_service_without_a_host_is_drift(fleet):
     text = SERVICE.replace('h1 = ["web"]', "") + "[role.web]"
-    assert json.loads(apply(fleet, text, "--json").stdout)["drift"]
+    apply(fleet, text, code=7)
+    assert json.loads(apply(fleet, text, "--dry-run", "--json", code=12).stdout)["drift"]
     assert plan(fleet, text) == {}
     assert fleet.hosts[0].stead("fleet", "status", "--check").returncode == 12
 
@@ -199,7 +200,7 @@ def test_a_stopped_service_and_a_removed_host_are_each_reported_once(fleet):
     assert sum("h2" in line for line in apply(fleet, text, "--yes").stderr.splitlines()) <= 1
     run(fleet.hosts[0], "svc", "stop", "web")
     fleet.wait(5)
-    lines = apply(fleet, text).stderr.splitlines()
+    lines = apply(fleet, text, code=7).stderr.splitlines()
     assert len(set(lines)) == len(lines)
 
 
