@@ -245,6 +245,8 @@ RING_FACT_KEYS: Final = 1000
 RING_FACTS_BYTES: Final = 256 * MIB
 # The body size of a group's configuration, which is GROUP_CONFIG_MAX plus author, time and reason.
 RING_CONFIG_MAX: Final = 66 * KIB
+# The certificates that verify the server of a CA. This holds several, and fits in a ring document.
+TRUST_MAX: Final = 32 * KIB
 # The current configuration version and ten earlier ones are kept for rollbacks.
 RING_CONFIG_KEPT: Final = 11
 # The body size of a group file, which is GROUP_FILE_MAX plus author and time. It fits in one frame.

@@ -1,7 +1,7 @@
 """Plan and make the changes to the certificate authority (CA) of a fleet's reverse proxy.
 
 - A fleet with `domains` gets the CA in `certificates`, or else Let's Encrypt. If the file has never
-  had that key, a CA that the ring already has stays.
+  had that key, a CA that the ring already has stays. The same goes for `certificates-trust`.
 - A new CA must issue the certificates that are in use before it replaces the present one.
 - A certificate that is restricted to certain hosts, as that of a former project is, is also given
   to the other hosts of the proxy.
@@ -35,6 +35,7 @@ from steadlib.listing import summarize_names
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
     DNS_SECRET,
+    INTERNAL_CA,
     covers,
     iter_restricted_names,
     secret_name,
@@ -89,7 +90,7 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
     if not needs_certificates(fleet):
         return CertificatePlan(sharings=tuple(_plan_sharings(inputs)))
     # This import is slow, and most fleets without domains never need it.
-    from stead.hosts.certificates import describe_authority, uses_authority
+    from stead.hosts.certificates import describe_authority
 
     secrets, lost_keys = state.get_group(PROXY_GROUP).secrets, _list_lost_keys(inputs)
     plan = CertificatePlan(
@@ -104,9 +105,11 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
     account = secrets.get(ACCOUNT_SECRET) if listing.authority else None
     if {ACCOUNT_SECRET, DNS_SECRET}.intersection(lost_keys):
         account = None
-    is_declared = bool(fleet.certificates or state.fleet.declaration.certificates)
-    if account and (not is_declared or uses_authority(listing, authority, fleet.trusted_cas)):
-        return plan
+    if account and listing.authority:
+        if not (fleet.certificates or state.fleet.declaration.certificates):
+            authority = listing.authority.directory
+        if _is_in_force(listing, authority, inputs):
+            return plan
     access = list_access(inputs)[PROXY_GROUP]
     readers = access.list_first_readers()
     if not readers and account is None:
@@ -140,6 +143,18 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
         # Without that member's control socket, the responding host gets the request.
         contact=contact if contact in inputs.sockets else state.facts.member_id,
     )
+
+
+def _is_in_force(listing: CertificateList, authority: str, inputs: Inputs) -> bool:
+    """Return whether the hosts use a CA, and verify its server as the file says."""
+    from stead.hosts.certificates import uses_authority
+
+    assert listing.authority
+    trusted_cas = inputs.fleet.trusted_cas
+    is_withdrawn = bool(inputs.state.fleet.declaration.trust_hash) and not trusted_cas
+    if is_withdrawn and listing.authority.trust_anchor and authority != INTERNAL_CA:
+        return False
+    return uses_authority(listing, authority, trusted_cas)
 
 
 def _plan_sharings(inputs: Inputs) -> Iterator[Sharing]:

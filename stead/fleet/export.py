@@ -79,6 +79,8 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     for group, facts in state.facts.groups.items():
         if facts.members and group not in (*declaration.list_groups(), NETWORK_GROUP):
             warn(f"{group} is not included, because it was loaded by hand")
+    if declaration.trust_hash:
+        warn("certificates-trust is not included; add it to [fleet], or the next apply removes it")
     return export_declaration(ring, state, declaration)
 
 

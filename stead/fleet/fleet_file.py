@@ -69,7 +69,7 @@ from steadlib.limits import (
     KEY_TEXT_MAX,
     ROLLOUT_ROSTER_MAX,
     SERVICES_MAX,
-    TOML_MAX,
+    TRUST_MAX,
 )
 from steadlib.messages import from_plain
 from steadlib.spelling import did_you_mean, find_nearest
@@ -611,7 +611,7 @@ def read_trusted_cas(settings: Fields, directory: Path) -> str:
     if not (name := settings.text("certificates-trust", "")):
         return ""
     try:
-        return read_argument_text(directory / name, limit=TOML_MAX)
+        return read_argument_text(directory / name, limit=TRUST_MAX)
     except SteadError as error:
         raise FormatError(settings.subject, f"certificates-trust: {error}") from None
 

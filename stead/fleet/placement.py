@@ -45,6 +45,7 @@ from supervisor.features.fleet.core.declaration import (
 )
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
+from supervisor.model.groups.config import hash_text
 from supervisor.model.spec.spec import ServiceSpec
 
 STOP_REASON: Final = "it will be unloaded unless it was changed by hand; its data and logs are kept"
@@ -142,6 +143,7 @@ def build_declaration(
         # A laptop's environment inherits the window, but must never be rebooted.
         reboots=DeclaredReboots() if LOCAL_HOST in fleet.hosts else fleet.reboots,
         certificates=fleet.certificates,
+        trust_hash=hash_text(fleet.trusted_cas) if fleet.trusted_cas else "",
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
         choices=fleet.choices,
         implied_secrets=fleet.implied_secrets,

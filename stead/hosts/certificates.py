@@ -15,11 +15,9 @@ from typing import Final, Protocol
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
+from steadlib.limits import TRUST_MAX
 from supervisor.base.control.messages import Request
-from supervisor.features.certificates.cli.authority import (
-    TRUST_MAX,
-    create_internal_authority,
-)
+from supervisor.features.certificates.cli.authority import create_internal_authority
 from supervisor.features.certificates.cli.sealing import build_sealed_fields
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import asynccontextmanager
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -61,9 +62,16 @@ def notices_a_failing_home_page(stage):
     return is_noticed
 
 
+def describe_order(request):
+    path = request.trust_anchor_path
+    return {"issuer": request.directory, "trust": Path(path).read_text() if path else ""}
+
+
 def serve_authorities(stage):
-    """Let the CAs issue certificates, except NO_CA, and remember the issuer of each."""
-    stage.issuers, begin_order = {}, Sites.begin_order
+    """Let the CAs issue certificates, except NO_CA, and remember how each was ordered."""
+    stage.orders, begin_order = {}, Sites.begin_order
+    for name in ("one", "two"):
+        (stage.directory / f"{name}.pem").write_text(name)
 
     @asynccontextmanager
     async def record_order(sites, request, progress):
@@ -72,20 +80,33 @@ def serve_authorities(stage):
         if request.directory == NO_CA:
             event = OrderEvent(error=OrderFailure("connection", "the name does not resolve"))
         elif event.certificate is not None:
-            stage.issuers[event.certificate.chain] = request.directory
+            stage.orders[event.certificate.chain] = describe_order(request)
         yield SimpleNamespace(next=AsyncMock(return_value=event))
 
     stage.patch(Sites, "begin_order", record_order)
     serve_sites(stage)
 
 
-def read_issuer(stage):
-    """Renew the site's certificate, and return the CA of the proxy's new one, if it gets one."""
-    earlier = set(stage.issuers)
+def renew(stage):
+    """Renew the site's certificate, and return the order of the proxy's new one, if it gets one."""
+    earlier = set(stage.orders)
     stage.hosts[0].stead("certificate", "renew", PROXY_GROUP, SHOP)
     stage.fleet.wait(30)
     chain = get_certificate_path(stage.hosts[0], SHOP).read_text()
-    return None if chain in earlier else stage.issuers[chain]
+    return {} if chain in earlier else stage.orders[chain]
+
+
+def declare_trust(file, directory):
+    return Row(
+        key="fleet.certificates-trust",
+        file=file,
+        prepare=serve_authorities,
+        observe=lambda stage: renew(stage).get("trust"),
+        unset="",
+        values=[("one.pem", "one"), ("two.pem", "two")],
+        dangling=["nothing.pem"],
+        undo=[choose_authority(directory, "--agree-tos"), choose_authority("none")],
+    )
 
 
 def provide_target_groups(stage):
@@ -109,12 +130,14 @@ ROWS = [
         key="fleet.certificates",
         file=SECURE_SITE,
         prepare=serve_authorities,
-        observe=read_issuer,
+        observe=lambda stage: renew(stage).get("issuer"),
         unset="https://acme-v02.api.letsencrypt.org/directory",
         values=[(CA, CA), ("internal", "internal")],
         dangling=[NO_CA, "nobody"],
         undo=[choose_authority("none"), choose_authority("internal")],
     ),
+    declare_trust(f'{SECURE_SITE}fleet.certificates = "{CA}"', CA),
+    declare_trust(SECURE_SITE, "letsencrypt"),
     Row(
         key="service.domains",
         file=PLAIN,

@@ -15,6 +15,7 @@ from steadlib.cli.console import say, show_json, show_lines, show_outcome
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
+from steadlib.limits import TRUST_MAX
 from supervisor.base import clock
 from supervisor.cli.configuration.config_secret import read_secret
 from supervisor.cli.options import send
@@ -49,8 +50,6 @@ from supervisor.features.certificates.messages import (
 # These CAs require an external account binding (EAB) to create an account.
 EAB_AUTHORITIES: Final = ("zerossl", "google")
 KEY_FILE: Final = click.Path(exists=True, dir_okay=False, allow_dash=True)
-# In bytes. This holds several certificates and fits in a ring document, which is limited to 66 KiB.
-TRUST_MAX: Final = 32 * 1024
 
 
 @declare.command(

@@ -182,6 +182,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     backups: DeclaredBackups = DeclaredBackups()
     reboots: DeclaredReboots = DeclaredReboots()
     certificates: str = ""  # The certificate authority, if the file names one.
+    trust_hash: str = ""  # The hash of its `certificates-trust`, if it has that key.
     checks_from_outside: bool = True  # Whether commands visit the sites and the published ports.
     needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
     choices: dict[str, ServiceChoices] = {}

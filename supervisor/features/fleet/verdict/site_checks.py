@@ -15,6 +15,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.features.certificates.core.documents import (
     AUTHORITIES,
+    INTERNAL_CA,
     authority_key,
     list_requests,
     read_authority,
@@ -27,6 +28,7 @@ from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.fleet.verdict.service_checks import is_up, report
 from supervisor.features.fleet.verdict.successes import Successes
 from supervisor.model import reverse_proxy
+from supervisor.model.groups.config import hash_text
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.service import site_probe
 from supervisor.service.instance import Service
@@ -114,15 +116,19 @@ class SiteChecks:
         return request.expires_at <= clock.wall()
 
     def _check_authority(self) -> list[Finding]:
-        """Report that the next certificate would not come from the CA that the file names."""
+        """Report that the next certificate would not be ordered as the file says."""
         assert self._proxy is not None
         declared, group = self._declaration.certificates, str(self._proxy.spec.service_group)
         authority = read_authority(self._host.records.get(authority_key(group)))
         directory = authority.directory if authority is not None else "none"
-        if not declared or directory == AUTHORITIES.get(declared, declared):
-            return []
-        text = f"the certificate authority is {directory} instead of {declared}"
-        return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+        if declared and directory != AUTHORITIES.get(declared, declared):
+            text = f"the certificate authority is {directory} instead of {declared}"
+            return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+        trust_hash = hash_text(authority.trust_anchor if authority is not None else "")
+        if directory != INTERNAL_CA and self._declaration.trust_hash not in ("", trust_hash):
+            text = "the hosts do not verify the certificate authority with certificates-trust"
+            return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+        return []
 
     async def _visit(
         self, site: Site, proxy: Service, certificate: CertificateRow | None

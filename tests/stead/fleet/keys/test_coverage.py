@@ -10,7 +10,6 @@ SCHEMA = build_schema()
 ROWS = [*simulated_rows.ROWS, *lab_rows.ROWS, *aws_rows.ROWS]
 # The keys that have no row yet. Nothing may be added here.
 MISSING_KEYS = {
-    "fleet.certificates-trust",
     "service.aws_role",
     "service.share_data",
 }
