@@ -13,6 +13,7 @@ supervisor/model/aws_role.py defines the files.
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -74,8 +75,8 @@ class RoleCredentials:
 
     @property
     def problem(self) -> str:
-        """The reason why the credentials are not being renewed, or "" if they are."""
-        if self._role and self._state is None and self._service.run.is_adopted:
+        """The reason why the credentials are missing or are not being renewed, or ""."""
+        if self._role and self._are_files_lost():
             restart = f"stead svc restart {self._service.name}"
             return f"the stored AWS credentials are missing or damaged; next: {restart}"
         if self._state is None or not self._renewal_error:
@@ -86,6 +87,12 @@ class RoleCredentials:
             f"cannot renew the AWS credentials, which {verb} at "
             f"{clock.format_timestamp(expires_at)}: {self._renewal_error}"
         )
+
+    def _are_files_lost(self) -> bool:
+        if self._state is None:
+            return self._service.run.is_adopted
+        paths = (self._service_dir / DIRECTORY / name for name in (CONFIG_FILE, CREDENTIALS_FILE))
+        return not all(map(os.path.exists, paths))
 
     @property
     def unenforced_reason(self) -> str:

@@ -374,7 +374,7 @@ class ServiceSpec:
         "If there is not enough memory to run the old and new instances side by side, delay the "
         "update instead of causing downtime"
     )
-    share_data: bool = Setting("share_data", FLAG, False, LIVE, Section.COMMON).with_help(
+    share_data: bool = Setting("share_data", FLAG, False, RESTART, Section.COMMON).with_help(
         "With --name, allow writes to another service's data directory that the package's "
         "symlinks point to"
     )

@@ -8,11 +8,6 @@ from tests.support.fleet_keys.row import A_FLAG, AN_AMOUNT
 
 SCHEMA = build_schema()
 ROWS = [*simulated_rows.ROWS, *lab_rows.ROWS, *aws_rows.ROWS]
-# The keys that have no row yet. Nothing may be added here.
-MISSING_KEYS = {
-    "service.aws_role",
-    "service.share_data",
-}
 # These select the ring, the account or the region. Another value means another fleet.
 GUARDING_KEYS = {"fleet.name", "fleet.aws.account", "fleet.aws.region", "role.aws.account"}
 
@@ -35,10 +30,7 @@ KEYS = dict(list_keys(SCHEMA))
 
 
 def test_every_key_has_a_row():
-    tested = {row.key for row in ROWS}
-
-    assert KEYS.keys() - tested == MISSING_KEYS
-    assert tested <= KEYS.keys()
+    assert {row.key for row in ROWS} == KEYS.keys()
 
 
 def test_an_environment_has_no_keys_of_its_own():

@@ -1,0 +1,113 @@
+"""The keys that give a service the credentials of an AWS role, or another service's data."""
+
+import json
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+from steadlib.errors import DeniedError
+from supervisor.base import clock
+from supervisor.features.clouds.aws.cloud import AwsCloud
+from supervisor.model.aws_role import SESSION_S, RoleSession
+from supervisor.service.data import foreign_data
+from supervisor.service.lifecycle_hooks import hooks
+from supervisor.service.run import process
+from tests.support.fleet_keys.row import A_FLAG, Row
+from tests.support.fleet_keys.simulated_stage import command, reload
+from tests.support.sim.fleet.aws import ACCOUNT, REGION
+from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.service import PACKAGE
+
+UPLOADS, MAIL, NO_ROLE = (f"arn:aws:iam::{ACCOUNT}:role/{x}" for x in ("uploads", "mail", "none"))
+SECOND_SERVICE = """
+service.second = { ident = "t/web", roles = ["web"], update.min_healthy_time = "1s" }
+config."second.default".port = 8081
+"""
+
+
+def read_environment(stage, service):
+    """Return the environment of a service's running process."""
+    host = stage.hosts[0]
+    return host.holder.starts[service, "run"][-1].env if host.process(service) else {}
+
+
+def provide_roles(stage):
+    """Let STS issue credentials whose key is the role's ARN."""
+
+    async def assume_role(_cloud, role, _session_name):
+        if role not in stage.roles:
+            raise DeniedError(f"AWS role {role}", "does not exist")
+        return RoleSession(
+            access_key_id=role,
+            secret_access_key="the-secret-key",
+            session_token="the-session-token",
+            expires_at=clock.wall() + SESSION_S,
+            region=REGION,
+        )
+
+    stage.roles = {UPLOADS, MAIL}
+    stage.patch(AwsCloud, "assume_role", assume_role)
+    stage.stack.enter_context(assuming_isolation())
+
+
+def read_role(stage):
+    """Return the role whose valid credentials an SDK in the service would find."""
+    with suppress(KeyError, FileNotFoundError):
+        config = Path(read_environment(stage, "web")["AWS_CONFIG_FILE"]).read_text()
+        credentials = json.loads(Path(config.split()[-1]).read_text())
+        if credentials["Expiration"] > clock.format_timestamp(clock.wall()):
+            return credentials["AccessKeyId"]
+    return None
+
+
+def delete_credentials(stage):
+    shutil.rmtree(stage.hosts[0].root.service("web") / "aws-role")
+
+
+def delete_role(stage):
+    stage.roles.remove(UPLOADS)
+    stage.skip_day()
+    stage.fleet.wait(60)
+
+
+def record_mounts(stage):
+    """Give `web` declared data, and put a process's mounts into its environment."""
+
+    def wrap_command(view, argv, account, env):
+        return argv, account, env | ({"MOUNTED_DATA": str(view.source)} if view else {})
+
+    stage.patch(process, "wrap_command", wrap_command)
+    stage.patch(hooks, "wrap_command", wrap_command)
+    stage.patch(foreign_data, "can_bind_mount", lambda _: True)
+    stage.publish({"service.toml": f'data = ["app/uploads"]\n{PACKAGE["service.toml"]}'})
+
+
+def find_data_owner(stage):
+    """Return the service to whose data the package's symlinks lead in the process of `second`."""
+    environment = read_environment(stage, "second")
+    return environment and Path(environment.get("MOUNTED_DATA", "web/data")).parent.name
+
+
+ROWS = [
+    Row(
+        key="service.aws_role",
+        file="service.web = { isolate = true, publish = [] }",
+        prepare=provide_roles,
+        observe=read_role,
+        unset=None,
+        values=[(UPLOADS, UPLOADS), (MAIL, MAIL)],
+        dangling=[NO_ROLE, "uploads"],
+        undo=[reload("--aws-role="), delete_credentials, delete_role],
+    ),
+    Row(
+        key="service.share_data",
+        path=("service", "second", "share_data"),
+        file=SECOND_SERVICE,
+        prepare=record_mounts,
+        observe=find_data_owner,
+        unset="second",
+        values=[(True, "web"), (False, "second")],
+        dangling=A_FLAG,
+        undo=[command("svc", "load", "t/web", "--name=second", "--force", "--no-share-data")],
+    ),
+]
