@@ -1,12 +1,26 @@
-"""Complete the hosts' verdict on a fleet with visits from this machine."""
+"""Complete the hosts' verdict on a fleet with what only this machine can check.
+
+These are the visits from outside, and the resources of the fleet's stack in a cloud.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from typing import Final
 
 from msgspec.structs import replace
 
 from steadlib.cli.invocation import get_relay
+from supervisor.features.fleet.core.state import Problem, RequirementRow, RequirementState
 from supervisor.features.fleet.messages import FleetStatus
 from supervisor.features.fleet.verdict.core.problems import is_unmet
+from supervisor.model.verdict import Level
+
+# A command that reaches a fleet through a cloud sets this to `CloudHosts.check_stack`.
+STACK_CHECK: Final = ContextVar[Callable[[], list[Problem] | None]](
+    "stack check", default=lambda: None
+)
 
 
 def add_visits(status: FleetStatus) -> FleetStatus:
@@ -15,10 +29,27 @@ def add_visits(status: FleetStatus) -> FleetStatus:
     from stead.fleet.outside.visits import visit_fleet  # This import is slow.
 
     verdict = visit_fleet(status.entrances, has_logins=get_relay() is not None)
-    problems = verdict.list_problems()
+    return _extend(status, verdict.list_problems(), verdict.list_rows())
+
+
+def add_stack_check(status: FleetStatus) -> FleetStatus:
+    if (problems := STACK_CHECK.get()()) is None:
+        return status
+    state, evidence = RequirementState.MET, "its resources have the settings of the file"
+    if problems:
+        has_failed = problems[0].level == Level.FAILED
+        state = RequirementState.FAILED if has_failed else RequirementState.UNKNOWN
+        evidence = problems[0].text
+    row = RequirementRow(need="stack", group="", topic="", state=state, evidence=evidence)
+    return _extend(status, problems, [row])
+
+
+def _extend(
+    status: FleetStatus, problems: Sequence[Problem], rows: Sequence[RequirementRow]
+) -> FleetStatus:
     return replace(
         status,
         drift=[*status.drift, *(problem.text for problem in problems)],
-        requirements=[*status.requirements, *verdict.list_rows()],
+        requirements=[*status.requirements, *rows],
         problems=sorted([*status.problems, *problems], key=lambda problem: not is_unmet(problem)),
     )

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from stead.fleet.fleet_file import FleetFile
 from stead.hosts.ssh import Ssh
+from supervisor.features.fleet.core.state import Problem
 
 
 class Instance(Struct, frozen=True, kw_only=True):
@@ -38,6 +39,9 @@ class CloudHosts(Protocol):
 
     def find_depot(self) -> str:
         """Return the ID of the depot's instance, which is not in the ring, or else ""."""
+
+    def check_stack(self) -> list[Problem] | None:
+        """Return the problems of the fleet's resources, or None if Stead has not created them."""
 
     def log_in(self, instance_id: str) -> Ssh: ...
 

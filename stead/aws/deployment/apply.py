@@ -26,6 +26,7 @@ from stead.aws.deployment.settings import (
     list_certified_domains,
     list_links,
 )
+from stead.aws.deployment.stack_check import require_intact_stack
 from stead.aws.deployment.zones import find_domains, require_record
 from stead.aws.template.roles import BACKUP_PREFIX
 from stead.aws.template.settings import StackSettings
@@ -263,9 +264,11 @@ class StackApply:
         return code
 
     def _finish(self) -> None:
-        """Shrink the stacks, check the load balancer, and say where the fleet can be reached."""
+        """Shrink the stacks, check their resources, and say where the fleet can be reached."""
         if self._change is not None:
             self._change.shrink()
+        instances = list_instances(self._account, self._fleet)
+        require_intact_stack(self._account, self._fleet.name, instances)
         settings, outputs = self._settings, self._stacks.outputs
         if (target := settings.target) is None:
             return

@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stead.aws.deployment.account import Account
+from stead.aws.deployment.stack_check import check_stack
 from stead.aws.deployment.stacks import fetch_stack
 from stead.aws.template.fleet import IMAGES, RING_TAG
 from stead.aws.template.plan_login import PLAN_USER, SSH_DOCUMENT
@@ -38,6 +39,7 @@ from stead.hosts.protocol import PROJECTS_DIR
 from stead.hosts.ssh import Ssh
 from steadlib.errors import InputError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import write_atomic
+from supervisor.features.fleet.core.state import Problem
 
 PLUGIN: Final = "session-manager-plugin"
 PLUGIN_PAGE: Final = (
@@ -115,6 +117,9 @@ class Instances(ExitStack):
     def find_depot(self) -> str:
         stack = fetch_stack(self._account, name_hosts_stack(self._fleet.name))
         return stack.outputs.get("Depot", "") if stack else ""
+
+    def check_stack(self) -> list[Problem] | None:
+        return check_stack(self._account, self._fleet.name, self.instances)
 
     def log_in(self, instance_id: str) -> Ssh:
         instance = self.instances.get(instance_id)  # The depot is not among them.

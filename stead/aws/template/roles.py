@@ -18,6 +18,7 @@ from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES
 
 # Maps each feature to its actions, and each action to the reason it is needed.
 type Permissions = Mapping[str, Mapping[str, str]]
+POLICY_NAME: Final = "stead"  # The inline policy of each IAM role.
 # Read-only actions, such as `ec2:DescribeInstances`.
 READ_ACTIONS: Final = re.compile(
     r"(ec2|autoscaling|elasticloadbalancing|cloudwatch|servicediscovery):(Describe|List|Get)\w+|route53:GetChange"
@@ -255,6 +256,6 @@ def build_role(name: str, statements: list[Statement]) -> dict[str, Resource]:
         policy = {"Version": "2012-10-17", "Statement": statements}
         resources[f"{name}Policy"] = resource(
             "IAM::Policy",
-            {"PolicyName": "stead", "Roles": [ref(f"{name}Role")], "PolicyDocument": policy},
+            {"PolicyName": POLICY_NAME, "Roles": [ref(f"{name}Role")], "PolicyDocument": policy},
         )
     return resources

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from stead.fleet.checked_status import add_visits
+from stead.fleet.checked_status import add_stack_check, add_visits
 from steadlib.cli import declare
 from steadlib.cli.console import (
     get_output_width,
@@ -100,7 +100,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     if check and not history:
-        reply = add_visits(send(root, CheckFleetStatus()))
+        reply = add_stack_check(add_visits(send(root, CheckFleetStatus())))
     else:
         reply = send(root, GetFleetStatus())
     require_history(reply.history)

@@ -14,6 +14,7 @@ from socketserver import BaseRequestHandler
 from typing import Final
 
 from depot.client.default_depot import DefaultDepot
+from stead.fleet.checked_status import STACK_CHECK
 from stead.fleet.fleet_file import (
     FleetFile,
     find_depot_host,
@@ -56,6 +57,8 @@ def relay_requests(
             next=f"name the host: stead --on {example} {path} …",
         )
     with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
+        if connections.cloud is not None:
+            connections.enter_context(STACK_CHECK.set(connections.cloud.check_stack))
         if needs_host and path in ANY_HOST_COMMANDS:
             connections.choose_contact(
                 list_service_hosts(connections, arguments) or connections.entries

@@ -26,8 +26,8 @@ class Stage(Protocol):
 
     def apply(self, document: Document) -> CompletedProcess[str]: ...
 
-    def check(self) -> CompletedProcess[str] | None:
-        """Run `stead fleet status --check`, or return None if there is no ring to ask."""
+    def check(self) -> CompletedProcess[str]:
+        """Run `stead fleet status --check`."""
 
     def read_revision(self) -> object:
         """Return the number of the last published revision."""
@@ -122,10 +122,8 @@ class Situations:
             self._disagreements.append(f"{situation}: observed {observed!r} instead of {effect!r}")
 
     def _compare(
-        self, situation: str, command: str, result: CompletedProcess[str] | None, *, is_met: bool
+        self, situation: str, command: str, result: CompletedProcess[str], *, is_met: bool
     ) -> None:
-        if result is None:
-            return
         code = result.returncode
         # The codes 1 and 2 of `status` would mean that the command itself is broken.
         is_failure = code == EXIT_DIFFERS if command == "status" else code > 1

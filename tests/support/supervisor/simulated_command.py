@@ -21,20 +21,22 @@ def run(
     root: Root, send_request: Callable[..., Any], arguments: tuple[str, ...], stdin: str
 ) -> subprocess.CompletedProcess[str]:
     """Run a command line, with `send_request` replacing the control socket client."""
-    stdin_stream = io.TextIOWrapper(io.BytesIO(stdin.encode()))
-    out, err = (
-        io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2)
-    )
     environ = {
         name: value for name, value in os.environ.items() if not name.startswith(("STEAD_", "HAB_"))
     }
     with (
         patch.object(client, "send_raw", send_request),
-        patch.object(sys, "stdin", stdin_stream),
         patch.dict(os.environ, {**environ, "STEAD_ROOT": str(root.path)}, clear=True),
-        redirect_stdout(out),
-        redirect_stderr(err),
     ):
+        return run_in_process(arguments, stdin)
+
+
+def run_in_process(arguments: tuple[str, ...], stdin: str = "") -> subprocess.CompletedProcess[str]:
+    stdin_stream = io.TextIOWrapper(io.BytesIO(stdin.encode()))
+    out, err = (
+        io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2)
+    )
+    with patch.object(sys, "stdin", stdin_stream), redirect_stdout(out), redirect_stderr(err):
         threshold = gc.get_threshold()  # The CLI changes the threshold, so restore it afterwards.
         try:
             stead.main(list(arguments))

@@ -38,7 +38,9 @@ UNSCOPED_ACTIONS: Final = frozenset(
     {
         "autoscaling:DescribeAutoScalingGroups",
         "autoscaling:DescribeInstanceRefreshes",
+        "autoscaling:DescribePolicies",
         "ec2:DescribeInstances",
+        "ec2:DescribeNatGateways",
         "ec2:DescribeVolumes",
         "elasticloadbalancing:DescribeTargetHealth",
         "route53:ListHostedZones",
@@ -136,7 +138,7 @@ def list_resources(action: str, names: Names, *, may_apply: bool) -> list[str]:
         return [f"{names.bucket}/{prefix}/*" for prefix in prefixes]
     if service == "s3":
         return [names.bucket]  # The wildcard also matches the objects.
-    if action == "iam:GetRole":
+    if action in ("iam:GetRole", "iam:GetRolePolicy"):
         return [f"arn:aws:iam::{names.account}:role/*"]  # A file can name any role.
     key, failure = name_key_parameter(ring), name_failure_parameter(ring)
     external_key = name_key_parameter(ring, is_external=True)

@@ -31,6 +31,7 @@ from tests.stead.aws.deployment.commands import apply, ring_step, write_release
 from tests.stead.aws.deployment.files import BALANCER, FILE, WORKER, parse
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
 from tests.support.aws.account.policies import read_policy
+from tests.support.fleet_keys.aws_rows import ARNS
 from tests.support.waiting import until
 
 __all__ = ["account", "aws", "aws_proxy", "ring_step"]
@@ -445,9 +446,10 @@ def test_the_plan_policy_allows_a_dry_run_and_nothing_else(account):
 
 def test_the_apply_policy_has_no_unused_action(account):
     account.create_zone("example.org")
-    site = (BALANCER, 'domains = ["example.org"]')
+    site = (BALANCER, 'domains = ["example.org"]', "region =", "nat_gateways = 1, region =")
     grow_database(account, *site)
-    apply(*site, "hosts = 2", "hosts = 2, disk_gib = 30")
+    optional_keys = f'disk_gib = 30, scale_cpu = 50, service_roles = ["{ARNS[0]}"]'
+    apply(*site, "hosts = 2", f"hosts = 2, {optional_keys}")
     with closing(Account(parse())) as caller:
         assert provide_backup_key(caller, "shop") == provide_backup_key(caller, "shop")
         with pytest.raises(UnavailableError):

@@ -55,6 +55,24 @@ class AutoScaling:
             raise ValidationError(message)
         return group, member
 
+    def _list_zones(self, group: Group) -> list[str]:
+        subnet_ids = group.resource.properties["VPCZoneIdentifier"]
+        subnets = (self.cloud.find("EC2::Subnet", row) for row in subnet_ids)
+        return sorted({subnet.attributes["AvailabilityZone"] for subnet in subnets})
+
+    def _list_attached(self, group: Group, kind: str) -> list[dict]:
+        rows = (row.properties for row in self.cloud.list_resources(f"AutoScaling::{kind}"))
+        return [row for row in rows if row["AutoScalingGroupName"] == group.name]
+
+    def _describe_warm_pool(self, group: Group) -> dict | None:
+        pools = self._list_attached(group, "WarmPool")
+        return {key: pools[0][key] for key in ("MinSize", "PoolState")} if pools else None
+
+    def DescribePolicies(self, request: dict) -> dict:
+        policies = self._list_attached(self._get_group(request), "ScalingPolicy")
+        rows = [{"Enabled": True} | row for row in policies]
+        return paginate_records("ScalingPolicies", rows, request)
+
     def DescribeAutoScalingGroups(self, request: dict) -> dict:
         rows = [
             {
@@ -66,6 +84,9 @@ class AutoScaling:
                 "CreatedTime": group.created_at,
                 "LaunchTemplate": group.resource.properties["LaunchTemplate"],
                 "VPCZoneIdentifier": ",".join(group.resource.properties["VPCZoneIdentifier"]),
+                "AvailabilityZones": self._list_zones(group),
+                "MaxInstanceLifetime": group.resource.properties.get("MaxInstanceLifetime"),
+                "WarmPoolConfiguration": self._describe_warm_pool(group),
                 "Instances": list(map(describe_member, group.members)),
                 "Tags": list_tags(group.resource.tags),
             }

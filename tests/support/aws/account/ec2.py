@@ -210,6 +210,15 @@ class Ec2:
         del self.cloud.volumes[volume.id]
         return {}
 
+    def DescribeNatGateways(self, request: dict) -> dict:
+        filters = {"Filters": request.get("Filter", [])}  # Only this action has the singular.
+        rows = [
+            {"NatGatewayId": gateway.id, "State": "available"}
+            for gateway in self.cloud.list_resources("EC2::NatGateway")
+            if matches_filters(filters, gateway.tags, {})
+        ]
+        return self._paginate("NatGateways", rows, request, "NatGatewayIds")
+
     def DescribeSecurityGroups(self, request: dict) -> dict:
         rows = []
         for group in self.cloud.list_resources("EC2::SecurityGroup"):

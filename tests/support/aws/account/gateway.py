@@ -88,6 +88,14 @@ class Identity:
         }
         return {"Role": row}
 
+    def GetRolePolicy(self, request: dict) -> dict:
+        for policy in (row.properties for row in self.cloud.list_resources("IAM::Policy")):
+            has_name = policy["PolicyName"] == request["PolicyName"]
+            if has_name and request["RoleName"] in policy["Roles"]:
+                return request | {"PolicyDocument": quote(json.dumps(policy["PolicyDocument"]))}
+        message = f"The role policy with name {request['PolicyName']} cannot be found."
+        raise AwsError("NoSuchEntity", message, 404)
+
     def AssumeRole(self, request: dict) -> dict:
         role = request["RoleArn"].rpartition("/")[2]
         principal = Principal(role, request["RoleSessionName"])

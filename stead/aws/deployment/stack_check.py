@@ -1,0 +1,123 @@
+"""Check that the resources of a fleet's stack still have the settings of the last applied file.
+
+The hosts cannot see these, so `stead apply` and `stead status` ask AWS themselves.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from stead.aws.deployment import stacks
+from stead.aws.deployment.account import Account
+from stead.aws.deployment.core.differences import (
+    Difference,
+    RoleResources,
+    compare_gateways,
+    compare_role,
+)
+from stead.aws.template.fleet import RING_TAG
+from stead.aws.template.own_stacks import read_mark
+from stead.aws.template.roles import POLICY_NAME
+from stead.aws.template.settings import StackRecord, StackSettings, name_hosts_stack
+from stead.fleet.aws_roles import AwsRole
+from stead.fleet.cloud import Instance
+from steadlib.errors import NotFoundError, SteadError, UnavailableError
+from supervisor.features.fleet.core.state import Problem
+from supervisor.features.fleet.verdict.core.observations import ProblemKind
+from supervisor.model.verdict import Level
+
+UNDO: Final = "undo that change in the AWS account"
+RENEW: Final = "let the group use the latest version of its launch template, and run stead apply"
+
+
+def check_stack(
+    account: Account, ring: str, instances: Mapping[str, Instance]
+) -> list[Problem] | None:
+    """Return the stack's problems, or None if `stead apply` has not created a stack."""
+    name = name_hosts_stack(ring)
+    try:
+        if (stack := stacks.fetch_idle_stack(account, name, may_wait=False)) is None:
+            return None
+        mark = read_mark(name, stacks.fetch_template(account, stack))
+        settings = msgspec.convert(mark, StackRecord).settings
+        return list(_list_problems(account, settings, stack.outputs, instances))
+    except SteadError as error:
+        text = f"the AWS resources cannot be checked: {error}"
+        return [_build_problem(Level.UNVERIFIED, text, error.next or "stead status")]
+
+
+def require_intact_stack(account: Account, ring: str, instances: Mapping[str, Instance]) -> None:
+    if problems := check_stack(account, ring, instances):
+        raise UnavailableError(
+            f"stack {name_hosts_stack(ring)}",
+            f"has not passed its checks: {'; '.join(problem.text for problem in problems)}",
+            next=problems[0].next_step,
+        )
+
+
+def _list_problems(
+    account: Account,
+    settings: StackSettings,
+    outputs: Mapping[str, str],
+    instances: Mapping[str, Instance],
+) -> Iterator[Problem]:
+    if settings.nat_gateways:
+        filters = [{"Name": f"tag:{RING_TAG}", "Values": [settings.ring]}]
+        rows = account.read_pages("ec2", "DescribeNatGateways", "NatGateways", Filter=filters)
+        yield from (_report("the network", item) for item in compare_gateways(settings, rows))
+    for role in settings.roles:
+        found = _fetch_role(account, role, outputs[f"{role.id_prefix}Group"], instances)
+        for item in compare_role(settings, role, found):
+            yield _report(f"the role {role.name}", item)
+
+
+def _fetch_role(
+    account: Account, role: AwsRole, group: str, instances: Mapping[str, Instance]
+) -> RoleResources:
+    groups = account.call(
+        "autoscaling", "DescribeAutoScalingGroups", AutoScalingGroupNames=[group]
+    )["AutoScalingGroups"]
+    policies = []
+    if groups and role.numbers.get("scale_cpu"):
+        policies = account.read_pages(
+            "autoscaling", "DescribePolicies", "ScalingPolicies", AutoScalingGroupName=group
+        )
+    permissions = {}
+    if role.service_roles:
+        permissions = _read_iam(account, "GetRolePolicy", role, PolicyName=POLICY_NAME)
+    return RoleResources(
+        group=groups[0] if groups else None,
+        policies=policies,
+        instance_settings={key: item.settings for key, item in instances.items()},
+        has_iam_role=bool(_read_iam(account, "GetRole", role)),
+        permissions=json.dumps(permissions.get("PolicyDocument")),
+    )
+
+
+def _read_iam(account: Account, action: str, role: AwsRole, **request: str) -> dict[str, object]:
+    """Return the response, or {} if the IAM role or its policy does not exist."""
+    try:
+        return account.call("iam", action, RoleName=role.iam_role, **request)
+    except NotFoundError:
+        return {}
+
+
+def _report(subject: str, difference: Difference) -> Problem:
+    advice = f"{UNDO}, or change aws.{difference.key} in the file" if difference.key else RENEW
+    return _build_problem(Level.FAILED, f"{subject}: {difference.text}", advice)
+
+
+def _build_problem(level: Level, text: str, advice: str) -> Problem:
+    return Problem(
+        kind=ProblemKind.DRIFT,
+        level=level,
+        group="",
+        hosts=(),
+        text=text,
+        symptoms=(),
+        next_step=advice,
+    )
