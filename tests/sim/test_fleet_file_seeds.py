@@ -28,11 +28,9 @@ PLANTED_BUGS = {
 # The keys that no generated file has.
 OMITTED_KEYS = {
     "run_once",  # A file cannot set it.
-    # These need a real kernel, or a package with files or further processes.
-    *("isolate", "private-network", "publish", "aws_role", "config_from", "instances", "run_on"),
-    "allow-from",
+    # These need a real kernel, or files beside the fleet file.
+    *("private-network", "config_from", "certificates-trust"),
     # These need a real endpoint, or have their own simulations.
-    *("certificates-trust", "check-from-outside"),
     *("load_balancers", "alarms", "error_counter"),
     # The command resolves these before it plans, so no supervisor sees them.
     *("plan", "origin", "builder", "public-packages"),
@@ -43,7 +41,7 @@ def test_the_generator_uses_every_key(tmp_path) -> None:
     keys, files = set(), []
     with simulated_fleet(tmp_path) as fleet:
         fleet.add_hosts(3)
-        editor = FileEditor(fleet, Random(1), has_operator=True, has_sites=True)
+        editor = FileEditor(fleet, Random(1), has_operator=True, uses_all_keys=True)
         files.append(editor.create_file())
         for _ in range(200):
             files.append(editor.edit(files[-1]))

@@ -5,20 +5,18 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from steadlib.errors import DeniedError
 from supervisor.base import clock
-from supervisor.features.clouds.aws.cloud import AwsCloud
-from supervisor.model.aws_role import SESSION_S, RoleSession
 from supervisor.service.data import foreign_data
 from supervisor.service.lifecycle_hooks import hooks
 from supervisor.service.run import process
 from tests.support.fleet_keys.row import A_FLAG, Row
 from tests.support.fleet_keys.simulated_stage import command, reload
-from tests.support.sim.fleet.aws import ACCOUNT, REGION
+from tests.support.sim.fleet.aws import ACCOUNT, SERVICE_ROLES
 from tests.support.sim.fleet.isolation import assuming_isolation
 from tests.support.sim.fleet.service import PACKAGE
 
-UPLOADS, MAIL, NO_ROLE = (f"arn:aws:iam::{ACCOUNT}:role/{x}" for x in ("uploads", "mail", "none"))
+UPLOADS, MAIL = SERVICE_ROLES
+NO_ROLE = f"arn:aws:iam::{ACCOUNT}:role/nothing"
 SECOND_SERVICE = """
 service.second = { ident = "t/web", roles = ["web"], update.min_healthy_time = "1s" }
 config."second.default".port = 8081
@@ -29,25 +27,6 @@ def read_environment(stage, service):
     """Return the environment of a service's running process."""
     host = stage.hosts[0]
     return host.holder.starts[service, "run"][-1].env if host.process(service) else {}
-
-
-def provide_roles(stage):
-    """Let STS issue credentials whose key is the role's ARN."""
-
-    async def assume_role(_cloud, role, _session_name):
-        if role not in stage.roles:
-            raise DeniedError(f"AWS role {role}", "does not exist")
-        return RoleSession(
-            access_key_id=role,
-            secret_access_key="the-secret-key",
-            session_token="the-session-token",
-            expires_at=clock.wall() + SESSION_S,
-            region=REGION,
-        )
-
-    stage.roles = {UPLOADS, MAIL}
-    stage.patch(AwsCloud, "assume_role", assume_role)
-    stage.stack.enter_context(assuming_isolation())
 
 
 def read_role(stage):
@@ -65,7 +44,7 @@ def delete_credentials(stage):
 
 
 def delete_role(stage):
-    stage.roles.remove(UPLOADS)
+    stage.fleet.aws.service_roles.remove(UPLOADS)
     stage.skip_day()
     stage.fleet.wait(60)
 
@@ -92,7 +71,7 @@ ROWS = [
     Row(
         key="service.aws_role",
         file="service.web = { isolate = true, publish = [] }",
-        prepare=provide_roles,
+        prepare=lambda stage: stage.stack.enter_context(assuming_isolation()),
         observe=read_role,
         unset=None,
         values=[(UPLOADS, UPLOADS), (MAIL, MAIL)],

@@ -10,11 +10,13 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any, Final, Self, cast
 
 from steadlib.clouds.aws.client import Aws
 from steadlib.clouds.aws.metadata import InstanceIdentity
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
+from supervisor.base import clock
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.clouds.aws.identity import admit
 from supervisor.features.clouds.aws.join.core.rule_matching import HostIdentity, ProofKind
@@ -29,6 +31,7 @@ from tests.support.sim.world import World
 ACCOUNT: Final = "123456789012"
 REGION: Final = "eu-west-1"
 ROLE: Final = "stead-host"
+SERVICE_ROLES: Final = tuple(f"arn:aws:iam::{ACCOUNT}:role/{name}" for name in ("uploads", "mail"))
 SCALING_GROUP: Final = "fleet"
 SNAPSHOT_URL: Final = "s3://fleet/ring.snapshot"
 # The rules that let every host of the fleet read a group's secrets.
@@ -61,6 +64,7 @@ class Account:
         self.snapshot = b""
         self._snapshot_version = 0
         self.role_keys: dict[str, bytes] = {}  # The other objects, by key.
+        self.service_roles = set(SERVICE_ROLES)
 
     def respond(self, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
         match operation:
@@ -72,10 +76,24 @@ class Account:
                 return self._get_object()
             case "PutObject":
                 return self._put_object(request)
+            case "AssumeRole":
+                return self._assume_role(request["RoleArn"], request["DurationSeconds"])
             case _ if "Target" in operation:
                 return self._respond_for_balancer(operation, request)
             case _:
                 return self._respond_for_scaling_group(operation, request)
+
+    def _assume_role(self, role: str, duration_s: int) -> dict[str, Any]:
+        """Issue credentials whose key is the role's ARN."""
+        if role not in self.service_roles:
+            raise with_code(DeniedError(role, "cannot be assumed"), "AccessDenied")
+        credentials = {
+            "AccessKeyId": role,
+            "SecretAccessKey": "the-secret-key",
+            "SessionToken": "the-session-token",
+            "Expiration": datetime.fromtimestamp(clock.wall() + duration_s, UTC),
+        }
+        return {"Credentials": credentials}
 
     def _list_instances(self, filters: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
         values = {item["Name"]: item["Values"] for item in filters}
@@ -231,6 +249,9 @@ class Client:
     async def list_instances(self, filters: Any, **_: Any) -> Any:
         response = await self.call("ec2", "DescribeInstances", Filters=filters)
         return response["Reservations"][0]["Instances"]
+
+    async def region(self) -> str:
+        return REGION
 
     async def identity(self) -> InstanceIdentity:
         return self.cached_identity

@@ -16,11 +16,12 @@ from steadlib.errors import NotFoundError
 from supervisor.features.fleet.core.comparison import read_table
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
+from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.secrets import sealed
-from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from tests.support.sim.fleet.checkers import Rule, ViolationError
-from tests.support.sim.fleet.file_generator import SERVICES, FleetFile, ServiceFile
+from tests.support.sim.fleet.file_generator import SERVICES, WORKER, FleetFile, ServiceFile
 from tests.support.sim.fleet.fleet import Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.service import Process
@@ -47,7 +48,7 @@ class WholeChangeChecker:
             self._states[name].add(service.state)
 
     def _check_start(self, process: Process) -> None:
-        if process.service == WEB_SERVER:
+        if process.service == WEB_SERVER or not process.config:  # A worker has no configuration.
             return
         host = next(host for host in self._fleet.hosts if host.name == process.host)
         if not (host.root.sup / f"specs/{process.service}.spec").exists():
@@ -100,12 +101,12 @@ def _compare_service(
     for host in fleet.hosts:
         loaded, process = host.internals.services.get(name), host.process(name)
         if host.name not in hosts:
-            if loaded is not None or process is not None:
+            if loaded is not None or process is not None or _count_workers(host, name):
                 yield f"{host} still has {name}"
             continue
         service = file.services[name]
         site_defaults = {"traffic_check": "errors"} if service.site else {}
-        table = file.build_spec_table(name)
+        table = {"isolate": bool(file.isolate)} | file.build_spec_table(name)
         wanted = parse_spec(dumps(table | {"update": site_defaults | table["update"]}))
         if loaded is None or replace(loaded.spec, other={}) != wanted:
             yield f"{host} has {name} as {loaded and loaded.spec.render()!r}"
@@ -118,17 +119,37 @@ def _compare_service(
                 yield f"{host} does not serve {name}"
             elif (state := read_process_state(host, process)) != service.state:
                 yield f"{host} runs {name} with {state} instead of {service.state}"
+            else:
+                yield from _compare_workers(host, service, wanted)
+                yield from _compare_role(host, wanted)
         if with_table:
             yield from _compare_table(host, service)
+
+
+def _count_workers(host: FleetHost, name: str) -> int:
+    return sum(held.startswith(f"{name}.{WORKER}") for held in host.holder.running())
+
+
+def _compare_workers(host: FleetHost, service: ServiceFile, spec: ServiceSpec) -> Iterator[str]:
+    is_named = host.name in spec.placement.get(WORKER, [host.name])
+    wanted = spec.instances.get(WORKER, 1) if service.has_worker and is_named else 0
+    if (count := _count_workers(host, service.name)) != wanted:
+        yield f"{host} runs {count} workers of {service.name} instead of {wanted}"
+
+
+def _compare_role(host: FleetHost, spec: ServiceSpec) -> Iterator[str]:
+    role = host.holder.starts[spec.name, "run"][-1].env.get(ROLE_VARIABLE, "")
+    if role != spec.aws_role:
+        yield f"{host} runs {spec.name} with the AWS role {role!r} instead of {spec.aws_role!r}"
 
 
 def _compare_proxy(fleet: Fleet, file: FleetFile) -> Iterator[str]:
     sites = {name: service.site for name, service in file.services.items() if service.site}
     hosts = {host for name in sites for host in file.list_hosts(name)}
     rules = {
-        name: {"canonical-domain": site["canonical-domain"]}
+        name: {key: site[key] for key in keys}
         for name, site in sites.items()
-        if "canonical-domain" in site
+        if (keys := site.keys() & {"canonical-domain", "allow-from"})
     }
     for host in fleet.hosts:
         if (WEB_SERVER in host.internals.services) != (host.name in hosts):
@@ -136,10 +157,13 @@ def _compare_proxy(fleet: Fleet, file: FleetFile) -> Iterator[str]:
         elif host.name in hosts:
             document = host.internals.proposer.latest_config(ServiceGroup.parse(PROXY_GROUP))
             table = read_table(document.text if document is not None else "")
-            if (table.get("sites", {}), "trusted-proxies" in table) != (
-                rules,
-                bool(file.depot_url),
-            ):
+            # A former site keeps its `allow-from`, so that it is not open while it stops.
+            present_rules = {
+                name: rule
+                for name, rule in table.get("sites", {}).items()
+                if name in sites or rule.keys() != {"allow-from"}
+            }
+            if (present_rules, "trusted-proxies" in table) != (rules, bool(file.depot_url)):
                 yield f"the reverse proxy of {host} has the configuration {table}"
 
 

@@ -15,9 +15,10 @@ from typing import Any, Final
 from hart.keys.format import generate_signing_pair
 from hart.toml import dumps
 from stead.fleet.aws_roles import DISK_MIN_GIB, NUMBER_LIMITS
+from tests.support.sim.fleet.aws import SERVICE_ROLES
 from tests.support.sim.fleet.data_worker import LOCATION
 from tests.support.sim.fleet.fleet import RING, TIMESTAMP, Fleet
-from tests.support.sim.fleet.service import CRASHES, DEFAULTS
+from tests.support.sim.fleet.service import CRASHES, DEFAULTS, PACKAGE
 
 SERVICES: Final = ("db", "api", "web", "cache")
 SERVERS: Final = {"api": "db", "web": "api"}  # The service that each client may bind.
@@ -44,6 +45,22 @@ SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
     "share_data": (True,),
     "bundle": ("t/shop",),
 }
+WORKER: Final = "mail"
+WORKER_FILES: Final = {
+    "service.toml": f"{PACKAGE['service.toml']}[process.{WORKER}]\n",
+    f"hooks/process-{WORKER}": "#!/bin/sh\nsleep 999999\n",
+}
+OFFICE: Final = "198.51.100.0/24"
+# An isolated service that nothing binds must state `publish`.
+ISOLATIONS: Final[tuple[Mapping[str, Any], ...]] = (
+    {"publish": []},
+    {"publish": ["any"]},
+    {"isolate": False},
+    {"isolate": True, "publish": []},
+    {"isolate": True, "publish": ["any"]},
+    {"isolate": True, "publish": [OFFICE]},
+    *({"isolate": True, "publish": [], "aws_role": role} for role in SERVICE_ROLES),
+)
 POLICIES: Final = (
     {},
     {"max_unavailable": 2},
@@ -88,6 +105,8 @@ class ServiceFile:
     follows_server: str = ""  # `after` or `requires_ready`.
     mode: str = "up"  # Or "down", or "job".
     settings: Mapping[str, Any] = field(default_factory=dict)
+    has_worker: bool = False
+    worker_hosts: tuple[str, ...] = ()  # `run_on` names those of them that have the service.
     is_bad: bool = False  # Whether its processes crash.
     may_have_site: bool = False
 
@@ -101,9 +120,12 @@ class ServiceFile:
         if not self.may_have_site or self.spec_number % 3 == 2:
             return {}
         domain = f"{self.name}{self.spec_number}.example.org"
+        site: dict[str, Any] = {"domains": [domain]}
+        if self.settings.get("isolate") and "any" not in self.settings["publish"]:
+            site["allow-from"] = [OFFICE]
         if self.spec_number % 2:
-            return {"domains": [domain], "paths": ["/app"], "check-home-page": False}
-        return {"domains": [domain], "canonical-domain": domain, "separate-data": True}
+            return site | {"paths": ["/app"], "check-home-page": False}
+        return site | {"canonical-domain": domain, "separate-data": True}
 
     @property
     def state(self) -> tuple[object, ...]:
@@ -123,6 +145,7 @@ class FleetFile:
     spare_role: Mapping[str, Any] | None = None
     depot_url: str = ""
     may_have_backups: bool = False
+    isolate: bool | None = None
 
     @property
     def is_bad(self) -> bool:
@@ -148,6 +171,9 @@ class FleetFile:
         server = self.services.get(SERVERS.get(name, ""))
         if service.follows_server and server and set(service.roles) <= set(server.roles):
             table[service.follows_server] = [SERVERS[name]]
+        if service.worker_hosts:
+            hosts = self.list_hosts(name)
+            table["run_on"] = {WORKER: sorted(hosts & {*service.worker_hosts} or {min(hosts)})}
         if service.has_leader:
             table["topology"] = "leader"
         if service.mode == "down":
@@ -158,7 +184,7 @@ class FleetFile:
                 del table["update_strategy"]
         return table
 
-    def render(self) -> str:
+    def _build_settings(self) -> dict[str, Any]:
         settings: dict[str, Any] = {
             "origin_keys": list(self.origin_keys),
             "users": list(self.users),
@@ -171,9 +197,14 @@ class FleetFile:
         if self.has_alerts:
             settings |= {"reboot-at": "@weekly", "reboot-window": f"{1 + len(self.users)}h"}
             settings["reboot-single-instances"] = bool(self.depot_url)
+        if self.isolate is not None:
+            settings |= {"isolate": self.isolate, "check-from-outside": self.isolate}
         settings["certificates"] = "none"  # test_sites.py has those that wait for certificates.
+        return settings
+
+    def render(self) -> str:
         document: dict[str, Any] = {
-            "fleet": {"name": RING, "alerts": self.has_alerts, **settings},
+            "fleet": {"name": RING, "alerts": self.has_alerts, **self._build_settings()},
             "hosts": {host: list(roles) for host, roles in self.hosts.items()},
             "role": {role: {} for role in ROLES},
             **{name: {} for name in ("service", "config", "keep", "secret")},
@@ -203,10 +234,10 @@ class FileEditor:
     """The author of a fleet's files. It also publishes the releases that they name."""
 
     def __init__(
-        self, fleet: Fleet, rng: Random, *, has_operator: bool, has_sites: bool = False
+        self, fleet: Fleet, rng: Random, *, has_operator: bool, uses_all_keys: bool = False
     ) -> None:
         """`has_operator` tells whether somebody approves releases."""
-        self._fleet, self._rng, self._has_sites = fleet, rng, has_sites
+        self._fleet, self._rng, self._uses_all_keys = fleet, rng, uses_all_keys
         self._policies = (*POLICIES, *MANUAL_POLICIES) if has_operator else POLICIES
         self._numbers = count(100)
         self._keys = [generate_signing_pair(name, TIMESTAMP).public.text() for name in "ab"]
@@ -215,9 +246,13 @@ class FileEditor:
             self._publish(name, 1)
             fleet.depot.promote(f"t/{name}/1/{TIMESTAMP}", OTHER_CHANNEL)
 
+    def _has_worker(self, name: str) -> bool:
+        return self._uses_all_keys and name in SERVERS
+
     def _publish(self, name: str, version: int, files: Mapping[str, str] | None = None) -> None:
         defaults = DEFAULTS.replace("8080", str(8080 + SERVICES.index(name)))
-        files = {"default.toml": defaults, **(files or {})}
+        workers = WORKER_FILES if self._has_worker(name) else {}
+        files = {"default.toml": defaults, **workers, **(files or {})}
         channel = "stable" if version == 1 else "unstable"
         self._fleet.publish(f"t/{name}/{version}", files, channel=channel)
 
@@ -227,7 +262,7 @@ class FileEditor:
         names = sorted(self._rng.sample(SERVICES, self._rng.choice((2, 2, 3))))
         services = {name: self._create_service(name) for name in names}
         return self._edit_settings(
-            FleetFile(hosts=hosts, services=services, may_have_backups=self._has_sites)
+            FleetFile(hosts=hosts, services=services, may_have_backups=self._uses_all_keys)
         )
 
     def edit(self, file: FleetFile, *, is_bad: bool = False) -> FleetFile:
@@ -273,7 +308,8 @@ class FileEditor:
             spec_number=next(self._numbers),
             has_leader=has_leader,
             binds_server=True,
-            may_have_site=self._has_sites and name in SERVERS,
+            has_worker=self._has_worker(name),
+            may_have_site=self._uses_all_keys and name in SERVERS,
         )
         return self._edit_service(self._edit_spec(service, self._policies))
 
@@ -285,6 +321,13 @@ class FileEditor:
             key: rng.choice(values) for key, values in SETTINGS.items() if rng.random() < 0.25
         }
         settings["update"] = {"min_healthy_time": "2s", **rng.choice(policies)}
+        if self._uses_all_keys:
+            settings |= rng.choice(ISOLATIONS)
+        if service.has_worker:
+            if rng.random() < 0.5:
+                settings["instances"] = {WORKER: rng.randrange(3)}
+            names = [host.name for host in self._fleet.hosts]
+            service = replace(service, worker_hosts=tuple(rng.sample(names, rng.randrange(3))))
         return replace(service, spec_number=next(self._numbers), settings=settings)
 
     def _edit_service(self, service: ServiceFile) -> ServiceFile:
@@ -348,4 +391,5 @@ class FileEditor:
             has_alerts=rng.random() < 0.3,
             spare_role=rng.choice((None, None, {}, {"aws": AWS_ROLE})),
             depot_url=rng.choice(("", DEPOT_URL)),
+            isolate=rng.choice((None, False, True)) if self._uses_all_keys else None,
         )

@@ -83,7 +83,7 @@ class FileScenario:
         monkeypatch: pytest.MonkeyPatch,
         *,
         has_faults: bool,
-        has_sites: bool,
+        uses_all_keys: bool,
     ) -> None:
         self._has_faults = has_faults
         self.fleet, self.rng, self._people = fleet, rng, people
@@ -95,7 +95,9 @@ class FileScenario:
                 return main(arguments)
 
         monkeypatch.setattr(stead, "main", run_with_webhook)
-        self._editor = FileEditor(fleet, rng, has_operator=not has_faults, has_sites=has_sites)
+        self._editor = FileEditor(
+            fleet, rng, has_operator=not has_faults, uses_all_keys=uses_all_keys
+        )
         fleet.add_hosts(3)
         fleet.wait(5)
 

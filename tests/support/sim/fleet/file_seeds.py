@@ -20,11 +20,13 @@ from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim import seed_runner
 from tests.support.sim.fleet.file_scenario import FileScenario
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.isolation import assuming_isolation
 from tests.support.sim.fleet.seeds import create_directory
 from tests.support.sim.fleet.sites import serving_sites
 
 MODULE: Final = "tests.support.sim.fleet.file_seeds"
-SITE_DIGITS: Final = (4, 7)  # The seeds that end in these digits have domains and backups.
+# The seeds that end in these digits also have domains, backups, workers and isolation.
+ALL_KEYS_DIGITS: Final = (4, 7)
 REBOOT_DIGIT: Final = 3  # With faults, such a seed reboots a host during its change.
 
 
@@ -35,12 +37,18 @@ def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str
             with (
                 simulated_fleet(directory, seed=seed) as fleet,
                 serving_sites(fleet),
+                assuming_isolation(),
             ):
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")
-                has_sites = seed % 10 in SITE_DIGITS
+                uses_all_keys = seed % 10 in ALL_KEYS_DIGITS
                 FileScenario(
-                    fleet, rng, people, monkeypatch, has_faults=has_faults, has_sites=has_sites
+                    fleet,
+                    rng,
+                    people,
+                    monkeypatch,
+                    has_faults=has_faults,
+                    uses_all_keys=uses_all_keys,
                 ).run(has_reboot=seed % 10 == REBOOT_DIGIT)
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log

@@ -3,10 +3,17 @@
 The specs reach the hosts as usual, but nothing enforces them. The lab tests that part.
 """
 
+from contextlib import contextmanager
 from unittest.mock import patch
 
 from supervisor.features.fleet.verdict import protection_checks
+from supervisor.service.role_credentials import RoleCredentials
 
 
+@contextmanager
 def assuming_isolation():
-    return patch.object(protection_checks, "check_firewall", lambda *_: ())
+    with (
+        patch.object(protection_checks, "check_firewall", lambda *_: ()),
+        patch.object(RoleCredentials, "unenforced_reason", ""),
+    ):
+        yield
