@@ -68,6 +68,7 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     steps: tuple[Step, ...] = ()  # These have been shown, and run unless this is a dry run.
     failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
     stack: OwnStack | None = None
+    balancer_url: str = ""  # That of the load balancer in this stack.
 
 
 def list_namesakes(key: str, state: RingState) -> list[str]:
@@ -137,6 +138,7 @@ def build_declaration(
         protection=choose_protection(fleet, state),
         sites=build_sites(fleet),
         checks_from_outside=fleet.checks_from_outside,
+        balancer_url=setup.balancer_url,
         data=build_data(fleet, state),
         backups=fleet.declared_backups,
         # A laptop's environment inherits the window, but must never be rebooted.

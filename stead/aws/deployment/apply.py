@@ -249,7 +249,12 @@ class StackApply:
         is_external = bool(self._fleet.backups.place)
         key = provide_backup_key(account, fleet.name, is_external=is_external) if has_key else ""
         stack = OwnStack(backup_key=key, uses_instance_roles=not is_external)
-        setup = HostSetup(depot_url=self._depot_url, steps=tuple(planned), stack=stack)
+        setup = HostSetup(
+            depot_url=self._depot_url,
+            steps=tuple(planned),
+            stack=stack,
+            balancer_url=self._find_balancer_url(),
+        )
         site = Site(fleet=fleet, cleanup=connections, assume_yes=options.yes, finish=self._finish)
         if self._depot_url:
             entry, address = self._stacks.outputs["Depot"], DepotAddress(self._depot_url, "")
@@ -261,6 +266,13 @@ class StackApply:
         if not options.dry_run and self._change is not None and self._change.has_leftovers:
             warn("the stack keeps what the file has removed, since the command has not waited")
         return code
+
+    def _find_balancer_url(self) -> str:
+        """Return the URL that the load balancer has once the stack has lost its former parts."""
+        name = self._stacks.outputs.get("Address", "").partition("://")[2]
+        if not name or self._settings.target is None:
+            return ""
+        return f"{'https' if self._settings.has_certificate else 'http'}://{name}"
 
     def _finish(self) -> None:
         """Shrink the stacks, check the load balancer, and say where the fleet can be reached."""

@@ -45,6 +45,11 @@ def report_closed_port(host: str, port: int, error: str, *, is_certain: bool) ->
     return _object(reason, advice, host=host, is_certain=is_certain)
 
 
+def report_closed_balancer(url: str, error: str, *, is_certain: bool) -> Observation:
+    reason = f"the load balancer at {url} cannot be reached from this machine ({error})"
+    return _object(reason, "check its listeners and its security group", is_certain=is_certain)
+
+
 def report_no_route(host: str) -> Observation:
     reason = "this machine has no direct route to it, so its public ports were not tested"
     advice = "run the command in a network that reaches the host"

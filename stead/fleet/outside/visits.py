@@ -1,16 +1,19 @@
 """Visit each site at its addresses in DNS and on each host, and each published port.
 
-A host is visited at the address of its SSH login. If DNS leads to the fleet through a load
-balancer, a host's ports may be closed to this machine.
+A host is visited at the address of its SSH login. Without a login, it is visited at its name in the
+file or its address in the ring, and only for what DNS does not lead to. If DNS leads to the fleet
+through a load balancer, a host's ports may be closed to this machine.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
-from contextlib import closing
+from contextlib import closing, suppress
+from ipaddress import ip_address
 from typing import Final
+from urllib.parse import urlsplit
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet.outside import rules
@@ -22,7 +25,7 @@ from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
 from steadlib.http.loopback import is_loopback
 from supervisor.base import clock
-from supervisor.features.fleet.core.entrances import Entrances, PublicPort, PublicSite
+from supervisor.features.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
 from supervisor.features.fleet.verdict.core.judgement import Verdict, judge_visits
 from supervisor.features.fleet.verdict.core.observations import Observation
 from supervisor.features.fleet.verdict.core.requirements import Need, Requirement
@@ -34,9 +37,30 @@ ADDRESSES_MAX: Final = 8  # A CDN can have many more.
 type Results = dict[Requirement, Observation | None]
 
 
+class Route(Struct, frozen=True, kw_only=True):
+    """How this machine reaches a host's own ports. `name` is empty if it has no direct way."""
+
+    name: str
+    addresses: frozenset[str] = frozenset()  # Those at which the host's sites are visited.
+    is_private: bool = False  # Whether visitors may well use another address.
+
+
 def visit_fleet(entrances: Entrances, *, has_logins: bool) -> Verdict:
     """Make the visits. `has_logins` says that this machine reaches the hosts over SSH."""
-    results = Visits(entrances, has_logins=has_logins).run()
+    return _judge(Visits(entrances, has_logins=has_logins).run())
+
+
+def visit_balancer(url: str) -> Verdict:
+    """Connect to a load balancer. The hosts report whether it reaches their services."""
+    parts, objection = urlsplit(url), None
+    name = parts.hostname or ""
+    if error := visitor.try_connection(name, parts.port or visitor.PORTS[parts.scheme]):
+        is_certain = not visitor.needs_proxy(name)
+        objection = rules.report_closed_balancer(url, error, is_certain=is_certain)
+    return _judge({Requirement(Need.VISIT, topic=url): objection})
+
+
+def _judge(results: Results) -> Verdict:
     now = clock.wall()
     return judge_visits({key: result or now for key, result in results.items()}, now)
 
@@ -50,22 +74,51 @@ def find_route(entry: str) -> str:
         return ""
 
 
+def find_listed_route(host: PublicHost) -> Route:
+    """Return the route to a host without a login: its name in the file if DNS knows it."""
+    name = host.entry if "." in host.entry else ""  # Any other is a member's name or ID.
+    if "@" in host.entry:
+        login = Login.parse(host.entry)
+        # Another port may be forwarded to the host by a gateway.
+        name = login.host.strip("[]") if login.port in ("", "22") else ""
+    if name and visitor.resolve(name):
+        return Route(name=name)
+    return Route(name=host.address, is_private=_is_private(host.address))
+
+
+def _is_private(address: str) -> bool:
+    with suppress(ValueError):
+        return not (is_loopback(address) or ip_address(address).is_global)
+    return True
+
+
 class Visits:
     def __init__(self, entrances: Entrances, *, has_logins: bool) -> None:
         self._entrances = entrances
-        visited = {host for site in entrances.sites for host in site.hosts}
-        visited |= {port.host for port in entrances.ports}
-        labels = [
-            label for label in sorted(visited) if has_logins and "@" in entrances.hosts[label].entry
-        ]
-        routes = map_concurrently(labels, lambda label: find_route(entrances.hosts[label].entry))
-        self._routes: Mapping[str, str] = dict(zip(labels, routes, strict=True))
-        addresses = map_concurrently(routes, lambda name: visitor.resolve(name) if name else set())
-        self._addresses: Mapping[str, set[str]] = dict(zip(labels, addresses, strict=True))
+        self._logins = {
+            label for label, host in entrances.hosts.items() if has_logins and "@" in host.entry
+        }
+        visited = {label for label in entrances.hosts if self._list_sites(label)}
+        labels = sorted(visited | {port.host for port in entrances.ports})
+        self._routes = dict(zip(labels, map_concurrently(labels, self._find_route), strict=True))
+
+    def _list_sites(self, host: str) -> list[PublicSite]:
+        """Return the sites to visit at a host's own address."""
+        sites = [site for site in self._entrances.sites if host in site.hosts]
+        if host in self._logins:
+            return sites
+        return [site for site in sites if "*" in site.domain and not self._entrances.has_front]
+
+    def _find_route(self, label: str) -> Route:
+        host = self._entrances.hosts[label]
+        if label not in self._logins:
+            return find_listed_route(host)
+        name = find_route(host.entry)
+        return Route(name=name, addresses=frozenset(visitor.resolve(name) if name else ()))
 
     def run(self) -> Results:
         entrances, results = self._entrances, dict[Requirement, Observation | None]()
-        if not self._routes and all(is_loopback(host.address) for host in entrances.hosts.values()):
+        if not self._logins and all(is_loopback(host.address) for host in entrances.hosts.values()):
             return results  # The fleet runs on this machine alone.
         for site_results in map_concurrently(entrances.sites, self._visit_by_dns):
             results |= site_results
@@ -86,14 +139,15 @@ class Visits:
             return {}
         is_reserved = visitor.is_reserved(site.domain)
         # A developer's own resolver can know a name below `test`, which public DNS never does.
-        if is_reserved and not (self._routes and site.domain.endswith(".test")):
+        if is_reserved and not (self._logins and site.domain.endswith(".test")):
             return {}
         addresses = visitor.resolve(site.domain)
         if not addresses:
             is_certain = not visitor.needs_proxy(site.domain)
             objection = rules.report_unresolved(site, is_certain=is_certain)
             return {} if is_reserved else {requirement: objection}
-        covered = {address for host in site.hosts for address in self._addresses.get(host, ())}
+        routes = (self._routes[host] for host in site.hosts if host in self._routes)
+        covered = {address for route in routes for address in route.addresses}
         # A machine without IPv6 cannot test such an address, unless there is no other one.
         usable = set(filter(visitor.has_route, addresses)) or addresses
         others = sorted(usable - covered)[:ADDRESSES_MAX]
@@ -132,7 +186,7 @@ class Visits:
     def _visit_host(self, host: str, fronted: set[str]) -> Results:
         """Visit a host's sites and ports. The `fronted` domains work through other addresses."""
         entrances, results = self._entrances, dict[Requirement, Observation | None]()
-        sites = [site for site in entrances.sites if host in site.hosts]
+        sites = self._list_sites(host)
         web_ports = {entrances.http_port} if sites else set()  # It redirects, if there is TLS.
         web_ports |= {entrances.https_port for site in sites if site.fingerprint}
         is_certain = not any(
@@ -148,7 +202,7 @@ class Visits:
             if closed is None and "*" in site.domain:
                 results[requirement] = None  # It has no name to request.
             elif closed is None:
-                response = request(self._routes[host], self._build_url(site))
+                response = request(self._routes[host].name, self._build_url(site))
                 results[requirement] = rules.judge_host_response(site, host, response)
             elif site.domain not in fronted or self._is_in_dns(site, host):
                 results[requirement] = closed
@@ -158,21 +212,21 @@ class Visits:
         return results
 
     def _is_in_dns(self, site: PublicSite, host: str) -> bool:
-        return not self._addresses[host].isdisjoint(visitor.resolve(site.domain))
+        return not self._routes[host].addresses.isdisjoint(visitor.resolve(site.domain))
 
     def _visit_port(self, port: PublicPort) -> Results:
-        if self._entrances.has_front and not self._routes[port.host]:
-            return {}
         requirement = Requirement(Need.VISIT, port.group, port.host, f"port {port.port}")
-        objection = self._try_port(
-            port.host, port.port, is_certain=not visitor.needs_proxy(self._routes[port.host])
-        )
+        is_certain = not visitor.needs_proxy(self._routes[port.host].name)
+        objection = self._try_port(port.host, port.port, is_certain=is_certain)
         return {requirement: objection and replace(objection, group=port.group)}
 
     def _try_port(self, host: str, port: int, *, is_certain: bool) -> Observation | None:
-        if not (route := self._routes[host]):
+        route = self._routes[host]
+        if not route.name:
             return rules.report_no_route(host)
-        if error := visitor.try_connection(route, port):
+        if error := visitor.try_connection(route.name, port):
+            error += f" at the private address {route.name}" if route.is_private else ""
+            is_certain = is_certain and not route.is_private
             return rules.report_closed_port(host, port, error, is_certain=is_certain)
         return None
 

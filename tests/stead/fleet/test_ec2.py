@@ -453,3 +453,10 @@ def test_a_role_with_fewer_instances_than_the_file_says_is_no_success(fleet):
 
     await_in_service(launch(fleet, "web"), "web")
     apply(fleet, text)
+
+
+def test_a_port_that_the_security_groups_close_is_not_tried(fleet):
+    fleet.publish("t/worker/1")
+    _, web = start(fleet)
+    fleet.closed_ports.add((web.name, 9000))
+    apply(fleet, FILE + WORKER.replace("[config", 'publish = ["any"]\n[config'), "--yes")

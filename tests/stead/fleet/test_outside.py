@@ -1,6 +1,7 @@
 """The visits from outside, to real servers on loopback addresses."""
 
 import hashlib
+import socket
 import ssl
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -9,10 +10,12 @@ from threading import Thread
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.checked_status import add_visits
 from stead.fleet.outside import visits
 from stead.hosts import visitor
 from supervisor.features.certificates.pem import new_key
 from supervisor.features.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
+from supervisor.features.fleet.messages import FleetStatus
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port
 
@@ -72,6 +75,14 @@ class Internet(ExitStack):
 
 @pytest.fixture
 def internet(tmp_path, monkeypatch):
+    connect = socket.create_connection
+
+    def connect_to_loopback(address, timeout_s):
+        host, port = address
+        host = min(internet.dns.get(host, {host}))
+        assert host.startswith("127.0.0."), host
+        return connect((host, port), timeout_s)
+
     with Internet(tmp_path) as internet:
         monkeypatch.setattr(visitor, "PORTS", internet.ports)
         monkeypatch.setattr(visitor, "getproxies", dict)
@@ -81,6 +92,7 @@ def internet(tmp_path, monkeypatch):
             lambda name: {name} if name[0].isdigit() else internet.dns.get(name, set()),
         )
         monkeypatch.setattr(visits, "find_route", lambda entry: internet.routes[entry])
+        monkeypatch.setattr(socket, "create_connection", connect_to_loopback)
         monkeypatch.setattr(visits, "RETRY_DELAY_S", 0)
         yield internet
 
@@ -173,3 +185,48 @@ def test_a_published_port_must_accept_connections(internet):
     assert internet.visit(sites=[], ports=ports) == [("failed", "web2")]
     internet.routes["root@web2"] = ""
     assert internet.visit(sites=[], ports=ports) == [("unverified", "web2")]
+
+
+@pytest.mark.parametrize(
+    ("entry", "address"),
+    [
+        ("web2", WEB2),
+        ("root@only-an-ssh-alias", WEB2),
+        ("root@web2.stead-tests.org", WEB1),
+        ("web2.stead-tests.org", WEB1),
+        ("root@gateway.stead-tests.org:2222", WEB2),
+    ],
+)
+def test_without_logins_a_port_is_tried_at_the_listed_name_or_in_the_ring(internet, entry, address):
+    internet.dns |= {"web2.stead-tests.org": {WEB2}, "gateway.stead-tests.org": {WEB1}}
+    hosts = internet.entrances.hosts | {"web2": PublicHost(entry=entry, address=address)}
+    ports = [PublicPort(group="api.default", host="web2", port=internet.ports["http"])]
+    internet.serve(WEB1, ["http"])
+
+    found = internet.visit(has_logins=False, sites=[], ports=ports, hosts=hosts)
+    assert found == [("failed", "web2")]
+    internet.serve(WEB2, ["http"])
+    assert internet.visit(has_logins=False, sites=[], ports=ports, hosts=hosts) == []
+    assert [row.state for row in internet.rows] == ["met"]
+
+
+def test_without_logins_the_ports_of_a_wildcard_site_are_tried(internet):
+    sites = [replace(internet.entrances.sites[0], domain=f"*.{DOMAIN}", hosts=("web2",))]
+    hosts = internet.entrances.hosts | {"web2": PublicHost(entry="web2", address=WEB2)}
+    assert internet.visit(has_logins=False, sites=sites, hosts=hosts) == [("failed", "web2")]
+
+
+def test_a_cdn_does_not_prove_a_published_port(internet):
+    ports = [PublicPort(group="api.default", host="web2", port=internet.ports["http"])]
+    internet.routes["root@web2"] = ""
+    assert internet.visit(sites=[], ports=ports, has_front=True) == [("unverified", "web2")]
+
+
+def test_the_load_balancer_of_a_stack_must_accept_connections(internet):
+    entrances = Entrances(balancer_url=f"https://{ELSEWHERE}")
+    status = FleetStatus(groups=[], undeclared=[], history=[], entrances=entrances)
+    internet.serve(ELSEWHERE, ["http"])
+
+    assert [problem.level for problem in add_visits(status).problems] == ["failed"]
+    internet.serve(ELSEWHERE, ["https"])
+    assert add_visits(status).problems == []

@@ -10,11 +10,13 @@ from supervisor.features.fleet.verdict.listeners import Listeners
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
-from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import apply, refuse
+from tests.support.sim.fleet.fleet import BALANCER, simulated_fleet
+from tests.support.sim.fleet.fleet_files import apply, create_token, environ, refuse
 from tests.support.sim.fleet.service import DEFAULTS
 from tests.support.sim.fleet.sites import serving_sites
 from tests.support.supervisor.simulated_programs import fails
+
+__all__ = ["environ"]  # A fixture.
 
 pytestmark = pytest.mark.simulation
 OTHER_PORT = DEFAULTS.replace("8080", "9000")
@@ -197,3 +199,24 @@ def test_a_service_without_a_host_is_no_success(fleet):
     assert list_unmet(fleet, 12) == [("placement", "mail.default", "")]
     assert list_incidents(fleet) == [("mail.default",)]
     apply(fleet, text + 'desired_state = "down"\n', "--yes")
+
+
+PUBLISHED = FILE + '[service.mail]\nident = "t/mail"\nroles = ["db"]\npublish = ["2525=any"]\n'
+
+
+def test_a_closed_published_port_is_no_success_with_a_token(fleet, environ):
+    fleet.publish("t/mail/1", {"default.toml": DEFAULTS.replace("8080", "2525")})
+    create_token(fleet, environ)
+    apply(fleet, PUBLISHED, "--yes", on=("--on", "h1"))
+
+    fleet.closed_ports.add(("h2", 2525))
+
+    # The ring's address is private, so visitors may use another one.
+    assert "2525" in apply(fleet, PUBLISHED, code=7, on=("--on", "h1")).stderr
+    assert fleet.hosts[0].stead("--on", "h1", "fleet", "status", "--check").returncode == 12
+
+
+def test_the_port_of_a_load_balancer_may_be_closed_to_others(fleet):
+    fleet.publish("t/mail/1", {"default.toml": DEFAULTS.replace("8080", "2525")})
+    fleet.closed_ports.add(("h2", 2525))
+    apply(fleet, PUBLISHED + f'load_balancers = ["{BALANCER}"]\n', "--yes")

@@ -183,6 +183,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     reboots: DeclaredReboots = DeclaredReboots()
     certificates: str = ""  # The certificate authority, if the file names one.
     checks_from_outside: bool = True  # Whether commands visit the sites and the published ports.
+    balancer_url: str = ""  # That of the load balancer in the fleet's AWS stack.
     needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
     choices: dict[str, ServiceChoices] = {}
     implied_secrets: tuple[str, ...] = ()  # The names of the secrets that have no [secret] table.

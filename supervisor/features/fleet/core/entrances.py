@@ -36,3 +36,4 @@ class Entrances(Struct, frozen=True, kw_only=True, omit_defaults=True):
     http_port: int = 80
     https_port: int = 443
     has_front: bool = False  # Whether the file declares a load balancer or a CDN.
+    balancer_url: str = ""  # That of the load balancer in the fleet's AWS stack.

@@ -21,10 +21,13 @@ from supervisor.features.fleet.verdict.core.observations import Observation
 from supervisor.features.fleet.verdict.core.requirements import Need
 from supervisor.features.fleet.verdict.report_fact import read_report
 from supervisor.features.fleet.verdict.site_checks import read_certificates
+from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP
+from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.template_rendering.disclosure import parse_port
 from supervisor.service.site_probe import HTTP_PORT, HTTPS_PORT
 
 
@@ -44,7 +47,7 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
     listening = {(item.group, item.host) for item in met if item.need is Need.PORTS}
     ports = [item for item in _list_ports(view) if (item.group, item.host) in listening]
     if not site_hosts and not ports:
-        return Entrances()
+        return Entrances(balancer_url=view.declaration.balancer_url)
     config = read_table(view.states.get_current_config(ServiceGroup.parse(PROXY_GROUP)).text)
     entries = {host.member_id: key for key, host in view.declaration.hosts.items()}
     specs = (service.parse() for service in view.declaration.services.values())
@@ -61,6 +64,7 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
         http_port=port_number(str(config.get("http-port"))) or HTTP_PORT,
         https_port=port_number(str(config.get("https-port"))) or HTTPS_PORT,
         has_front=bool(config.get("trusted-proxies")) or any(spec.load_balancers for spec in specs),
+        balancer_url=view.declaration.balancer_url,
     )
 
 
@@ -87,13 +91,27 @@ def _describe_sites(
 
 
 def _list_ports(view: FleetView) -> Iterator[PublicPort]:
-    labels = {host.member_id: host.label for host in view.hosts}
+    """Yield the ports that visitors use directly. On AWS, they reach only the load balancer."""
+    aws_roles = {role for role, table in view.declaration.roles.items() if "aws" in table}
+    listed_ids = {host.member_id for host in view.declaration.hosts.values()}
+    labels = {
+        host.member_id: host.label
+        for host in view.hosts
+        if host.member_id in listed_ids or aws_roles.isdisjoint(host.roles)
+    }
     for service in view.declaration.services.values():
         spec = service.parse()
         numbers = {item.port for item in spec.publish if item.source in PUBLIC_SOURCES}
         for member in view.host.census.serving_members(spec.service_group) if numbers else ():
             ports = {number or choose_web_port(member.exports) for number in numbers}
             idle_ports = read_report(view.host, member.sys.member_id).idle_ports
-            for port in sorted(ports - {0, *idle_ports}):
-                host = labels.get(member.sys.member_id, "")
-                yield PublicPort(group=str(spec.service_group), host=host, port=port)
+            balanced_ports = {_find_target_port(item, member) for item in spec.load_balancers}
+            if host := labels.get(member.sys.member_id):
+                for port in sorted(ports - balanced_ports - {0, *idle_ports}):
+                    yield PublicPort(group=str(spec.service_group), host=host, port=port)
+
+
+def _find_target_port(balancer: LoadBalancer, member: GroupMember) -> int:
+    """Return the port to which a load balancer connects. A firewall may close it to others."""
+    option = balancer.option("port")  # A number, or the name of an export.
+    return parse_port(member.exports.get(option, option)) or choose_web_port(member.exports)

@@ -44,6 +44,7 @@ def ring_step(account, monkeypatch, tmp_path):
     monkeypatch.setattr(StackApply, "_read_ring", lambda self: self._stacks.hosts and step.state)
 
     def apply_to_ring(self, *_):
+        step.balancer_url = self._find_balancer_url()
         step()
         self._finish()
         return 0

@@ -461,3 +461,10 @@ def test_the_apply_policy_has_no_unused_action(account):
     # S3 checks ListBucket only to decide what it says about a missing object. Only the real
     # plugin resumes a session.
     assert set(account.unused_actions()) <= {"s3:ListBucket", "ssm:ResumeSession"}
+
+
+def test_the_ring_learns_the_url_of_a_load_balancer_that_stays(account, ring_step):
+    apply()
+    assert ring_step.balancer_url == account.get_stack(HOSTS).outputs["Address"]
+    apply(BALANCER, "")
+    assert ring_step.balancer_url == ""

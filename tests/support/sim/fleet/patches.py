@@ -21,6 +21,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 from nacl.bindings import crypto_box, crypto_box_NONCEBYTES, crypto_scalarmult_base
 
+from stead.hosts import visitor
 from supervisor import daemon
 from supervisor.api import successor
 from supervisor.api.host import Host
@@ -146,6 +147,10 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
     def create_depots(*arguments: Any, **options: Any) -> Depots:
         return LongPollingDepots(Depots(*arguments, **options), fleet.depot)
 
+    def try_from_outside(address: str, port: int) -> str:
+        names = (host.name for host in fleet.hosts if host.address[0] == address)
+        return "timed out" if (next(names, address), port) in fleet.closed_ports else ""
+
     replacements: dict[object, dict[str, object]] = {
         clock: {"now": read_clock, "wall": lambda: START_WALL_S + world.now},
         os: {"urandom": entropy.randbytes},
@@ -165,6 +170,11 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         listeners: {"read_listeners": listeners.Listeners},
         port_owner_lookup: {"find_own_listeners": lambda *_: []},
         site_probe: {"try_connection": try_connection},
+        visitor: {
+            "try_connection": try_from_outside,
+            "resolve": lambda _: set(),
+            "getproxies": dict,
+        },
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
         observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},
