@@ -203,7 +203,7 @@ def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
     environ |= {"STEAD_SECRET_SHARED": "from-the-ci\n", "STEAD_SECRET_ALERTS": url}
     apply(fleet, FILE, "--yes", on=("--on", "h2"))
     assert get_password(fleet) == "from-the-ci"
-    refuse(fleet, FILE, 6, on=("--on", "h2"))  # A token cannot compare the variable's value.
+    apply(fleet, FILE, on=("--on", "h2"))
     add_host(fleet)
     refuse(fleet, WITH_H3, 8, on=("--on", "h2"))
     apply(fleet, FILE.replace("[hosts]", "alerts = true\n[hosts]"), "--wait", "0")

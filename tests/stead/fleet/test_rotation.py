@@ -2,7 +2,9 @@
 
 import pytest
 
+from supervisor.features.fleet.secrets.messages import hash_value
 from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.gossip.keys.identity import seal_for
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.commands import list_readers, run, set_password
 from tests.support.sim.fleet.fleet_files import (
@@ -57,6 +59,36 @@ def test_a_supplied_value_that_differs_from_the_stored_one_is_refused(fleet, env
 
     assert "--rotate shared" in refuse(fleet, FILE, 6, "--yes").stderr
     assert get_password(fleet) == "first"
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_token_compares_a_supplied_value_through_a_reader(people, fleet, environ, is_locked):
+    add_host(fleet)  # It responds to the command, and reads no secret.
+    remotely = {"on": ("--on", "h3")}
+    create_token(fleet, environ)
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    environ["STEAD_SECRET_SHARED"] = "first"
+    apply(fleet, FILE, "--yes", **remotely)
+
+    apply(fleet, FILE, "--dry-run", **remotely)
+    apply(fleet, FILE, **remotely)
+
+    environ["STEAD_SECRET_SHARED"] = "second"
+    refuse(fleet, FILE, 6, "--dry-run", **remotely)
+    refuse(fleet, FILE, 6, "--yes", **remotely)
+    assert get_password(fleet) == "first"
+
+
+def test_only_the_asked_reader_can_use_a_comparison(fleet, environ):
+    environ["STEAD_SECRET_SHARED"] = "first"
+    apply(fleet, FILE, "--yes")
+    h1, h2 = fleet.hosts
+    digest = seal_for(h1.internals.ring.identity.key.public_key, hash_value("first"))
+    digests = dict.fromkeys(("db.default/password", "web.default/password", "no/such"), digest)
+
+    assert h1.send_command("fleet secret compare", digests=digests) == {"db.default/password": True}
+    assert h2.send_command("fleet secret compare", digests=digests) == {}
 
 
 @pytest.mark.parametrize("value", ["BEGIN\nkey\nEND\n", "BEGIN\r\nEND\r\n", "a\nb", "a\nb\n\n"])

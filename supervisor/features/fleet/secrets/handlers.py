@@ -14,10 +14,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from hmac import compare_digest
 
 from msgspec.structs import replace
+from nacl.exceptions import CryptoError
 
-from steadlib.errors import InputError
+from steadlib.errors import InputError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.commands.configuration.config import format_author
@@ -31,7 +33,7 @@ from supervisor.features.fleet.secrets.facts import list_excluded
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
-    CompareFleetSecret,
+    CompareFleetSecrets,
     ConsentToReaders,
     CopyFleetSecret,
     ExcludeReaders,
@@ -110,9 +112,15 @@ async def copy_secret(host: Host, request: CopyFleetSecret, say: ProgressCallbac
 
 
 @handler()
-async def compare_secret(host: Host, request: CompareFleetSecret, _: ProgressCallback) -> bool:
-    value = sealed.read(host.records, host.ring.identity.key, f"{request.group}/{request.key}")
-    return hash_value(value) == request.digest
+async def compare_secrets(
+    host: Host, request: CompareFleetSecrets, _: ProgressCallback
+) -> dict[str, bool]:
+    own_key, results = host.ring.identity.key, {}
+    for location, digest in request.digests.items():
+        with suppress(SteadError, CryptoError, ValueError):
+            value = sealed.read(host.records, own_key, location)
+            results[location] = compare_digest(hash_value(value), own_key.unseal(digest))
+    return results
 
 
 @handler()

@@ -39,15 +39,20 @@ class CopyFleetSecret(GroupRequest[None], tag="fleet secret copy", kw_only=True)
     only_if_equal: bool = False  # This only records that the key already has the same value.
 
 
-class CompareFleetSecret(GroupRequest[bool], tag="fleet secret compare", kw_only=True):
-    """Ask a reader whether a key has a value. This confirms a guess, so it needs the socket."""
+class CompareFleetSecrets(Request[dict[str, bool]], tag="fleet secret compare"):
+    """Ask a reader whether keys have certain values. The reply omits those that it cannot read.
 
-    key: str
-    digest: str  # The result of `hash_value`.
+    This confirms one guess for each key, so it needs the role that can make a service print them.
+    """
+
+    required_role = OperatorRole.ADMINISTER
+    # The result of `hash_value` for each GROUP/KEY. It is encrypted for the reader, because a host
+    # that forwards the request could otherwise test guesses against it.
+    digests: dict[str, bytes]
 
 
-def hash_value(value: str) -> str:
-    return sha256(value.encode()).hexdigest()
+def hash_value(value: str) -> bytes:
+    return sha256(value.encode()).digest()
 
 
 class ConsentToReaders(GroupRequest[None], tag="fleet secret consent", kw_only=True):

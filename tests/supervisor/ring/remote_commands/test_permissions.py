@@ -31,7 +31,6 @@ def test_commands_that_expose_host_secrets_are_local_only() -> None:
         "ring snapshot restore",
         "config secret store",
         "fleet depot token",
-        "fleet secret compare",
         "fleet secret copy",
         "ring lock pin",
         *(f"ring key {verb}" for verb in ("list", "add", "use", "remove")),
@@ -48,6 +47,7 @@ def test_commands_that_expose_host_secrets_are_local_only() -> None:
         ({"command": "config show", "reveal": True}, OperatorRole.ADMINISTER),
         ({"command": "verify checks"}, OperatorRole.VIEW),
         ({"command": "verify checks", "texts": ["[[command]]"]}, OperatorRole.ADMINISTER),
+        ({"command": "fleet secret compare"}, OperatorRole.ADMINISTER),  # Confirms a guess.
         ({"command": "present"}, OperatorRole.ADMINISTER),  # Returns the secrets of all groups.
         ({"command": "run once", "ident": "backup"}, OperatorRole.OPERATE),  # Runs a loaded job.
         # installs and loads a package
