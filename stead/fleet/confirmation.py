@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from stead.fleet.certificates import needs_certificates
-from stead.fleet.checked_status import add_visits
+from stead.fleet.checked_status import NO_VERDICT, add_visits, lacks_verdict
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
@@ -30,6 +30,8 @@ def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) ->
     """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
     certificate_error = _await_certificates(ring, fleet)
     status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
+    if lacks_verdict(status):  # Such a host does not wait, so its failures may be passing.
+        raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
     if certificate_error and any(map(is_failure, status.problems)):
         # The certificate may have been issued just now, and be on its way to the proxies.
         status = ring.send(CheckFleetStatus(wait_s=wait_s))

@@ -1,11 +1,16 @@
 """`apply`, `status`, the dashboard's data and the incidents agree on what is wrong."""
 
 import json
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
+from msgspec.structs import replace
 
-from supervisor.features.fleet.verdict import listeners
+from supervisor.features.fleet.core.entrances import Entrances
+from supervisor.features.fleet.fleet_view import read_view
+from supervisor.features.fleet.verdict import listeners, status
+from supervisor.features.fleet.verdict.checker import Checker
+from supervisor.features.fleet.verdict.core.evidence import CheckReport
 from supervisor.features.fleet.verdict.listeners import Listeners
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
@@ -220,3 +225,53 @@ def test_the_port_of_a_load_balancer_may_be_closed_to_others(fleet):
     fleet.publish("t/mail/1", {"default.toml": DEFAULTS.replace("8080", "2525")})
     fleet.closed_ports.add(("h2", 2525))
     apply(fleet, PUBLISHED + f'load_balancers = ["{BALANCER}"]\n', "--yes")
+
+
+def report_like_the_last_release(host, monkeypatch):
+    """Stead 0.5.0 reports only failures, and does not know which ports are used for UDP."""
+    checker = host.internals.parts[Checker]
+    monkeypatch.setattr(checker, "_run_checks", AsyncMock(return_value=CheckReport()))
+    host.fleet.wait(20)
+
+
+def list_unknown(fleet):
+    rows = read_status(fleet, 12)["requirements"]
+    return {(row["need"], *row["hosts"]) for row in rows if row["state"] != "met"}
+
+
+def test_a_port_of_a_host_with_the_last_release_may_be_for_udp(fleet, monkeypatch):
+    with monkeypatch.context() as upgrade:
+        report_like_the_last_release(fleet.hosts[1], upgrade)
+        fleet.closed_ports.add(("h2", 5432))
+        fleet.wait(90)
+
+        assert list_incidents(fleet) == []
+        assert list_unmet(fleet, 12) == []
+        assert ("bind", "h1") in list_unknown(fleet)
+    fleet.wait(20)
+    assert list_unmet(fleet, 12) == [("bind", "web.default", "db.default", "h1")]
+
+
+def test_a_host_with_the_last_release_proves_only_what_it_has_tested(fleet, monkeypatch):
+    with monkeypatch.context() as upgrade:
+        report_like_the_last_release(fleet.hosts[1], upgrade)
+
+        assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
+        assert list_unknown(fleet) == {("bind", "h2")}
+    apply(fleet, FILE)
+
+
+@pytest.mark.parametrize("is_settled", [True, False])
+def test_a_responding_host_with_the_last_release_proves_nothing(fleet, monkeypatch, is_settled):
+    """That release has no requirements, and does not wait for a route that is on its way."""
+
+    async def check_status(host, *_):
+        reply = await status.build_status(read_view(host), await collect(read_view(host)))
+        return replace(reply, requirements=[], entrances=Entrances())
+
+    collect = fleet.hosts[0].internals.parts[Checker].collect
+    monkeypatch.setattr(status, "check_status", check_status)
+    fleet.sites.statuses["web.default"] = 200 if is_settled else 503
+
+    assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
+    assert read_status(fleet, 12)["drift"]

@@ -59,8 +59,9 @@ class BindChecks:
             else:
                 idle_ports = read_report(self._host, server.sys.member_id).idle_ports
             targets += [(server, server.sys.ip, port) for port in ports if port not in idle_ports]
-        findings = await asyncio.gather(*(self._connect(*target) for target in targets))
-        return [finding for finding in findings if finding is not None][:1]
+        attempts = (self._connect(*target, is_bound=is_bound) for target in targets)
+        findings = list(filter(None, await asyncio.gather(*attempts)))
+        return sorted(findings, key=lambda finding: finding.kind is not Kind.FAILED)[:1]
 
     def _list_ports(self, client: Service, server: GroupMember) -> list[int]:
         """Return the ports that a client's binds require, or else the server's main port."""
@@ -80,7 +81,9 @@ class BindChecks:
             return []
         return [server.web.port] if server.web.port else []
 
-    async def _connect(self, server: GroupMember, address: str, port: int) -> Finding | None:
+    async def _connect(
+        self, server: GroupMember, address: str, port: int, *, is_bound: bool
+    ) -> Finding | None:
         key = (address, port, server.instance_id)
         if self._successes.is_recent(key, inf):
             return None
@@ -90,11 +93,20 @@ class BindChecks:
             return None
         name, target = server.sys.hostname, format_listen_address((address, port))
         cause = os.strerror(error.errno).lower() if error.errno else "no response"
+        text = f"it cannot connect to {server.group} on {name} at {target} ({cause})"
+        if is_bound and not self._knows_idle_ports(server):
+            text += ", and that host has not reported whether the port is for TCP"
+            advice = f"check again; if {name} has an earlier Stead, run stead sup upgrade there"
+            return Finding(Kind.UNREACHABLE, text, "", advice)
         advice = f"allow TCP port {port} from this host in the firewalls of {name}"
         if server.advertised_ip:  # The address is that of the private network.
             advice = f"accept traffic on {INTERFACE} in the firewalls of both hosts"
         if isinstance(error, ConnectionRefusedError):
             service = server.group.service
             advice = f"let {service} listen on port {port} of all addresses; or {advice}"
-        text = f"it cannot connect to {server.group} on {name} at {target} ({cause})"
         return Finding(Kind.FAILED, text, "", advice)
+
+    def _knows_idle_ports(self, server: GroupMember) -> bool:
+        member_id = server.sys.member_id
+        is_local = member_id == self._host.sys.member_id
+        return is_local or read_report(self._host, member_id).passed is not None

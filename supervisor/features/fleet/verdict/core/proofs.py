@@ -6,7 +6,7 @@ The absence of a failure proves nothing. A requirement without evidence yields a
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import assert_never
+from typing import Final, assert_never
 
 from msgspec.structs import replace
 
@@ -18,6 +18,8 @@ from supervisor.features.fleet.verdict.core.requirements import Need, Requiremen
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.verdict import PROCESS_FAILURES, judge_member
+
+UNTESTED_BY_LAST_RELEASE: Final = (Need.BIND, Need.GUARDS)
 
 type Proof = float  # The Unix time of the evidence.
 
@@ -102,7 +104,11 @@ class Prover:
         if report is None or not host.is_reachable:
             return replace(self._doubt(requirement), reason="its checks have not reported")
         if report.passed is None:  # The host has Stead 0.5.0, and has just responded.
-            return self._evidence.now
+            if requirement.need not in UNTESTED_BY_LAST_RELEASE:
+                return self._evidence.now
+            reason = f"the host's version of Stead cannot test that {requirement.statement}"
+            next_step = f"run stead sup upgrade on {host.name}"
+            return replace(self._doubt(requirement), reason=reason, next_step=next_step)
         return report.at if requirement.digest in report.passed else self._doubt(requirement)
 
     def _prove_placement(self, requirement: Requirement) -> Proof | Observation:
