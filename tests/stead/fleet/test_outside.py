@@ -16,6 +16,8 @@ from stead.hosts import visitor
 from supervisor.features.certificates.pem import new_key
 from supervisor.features.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
 from supervisor.features.fleet.messages import FleetStatus
+from supervisor.features.fleet.verdict.listeners import list_addresses
+from supervisor.ring.addresses import InterfaceAddress, Network
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port
 
@@ -230,3 +232,34 @@ def test_the_load_balancer_of_a_stack_must_accept_connections(internet):
     assert [problem.level for problem in add_visits(status).problems] == ["failed"]
     internet.serve(ELSEWHERE, ["https"])
     assert add_visits(status).problems == []
+
+
+@pytest.mark.parametrize("has_logins", [True, False])
+def test_a_site_without_tls_may_be_at_a_hosts_second_address(internet, has_logins):
+    sites = [replace(internet.entrances.sites[0], fingerprint="")]
+    for address in (WEB1, WEB2, ELSEWHERE):
+        internet.serve(address, ["http"])
+    internet.dns[DOMAIN] = {ELSEWHERE}
+    assert internet.visit(has_logins=has_logins, sites=sites) == [("unverified",)]
+
+    hosts = internet.entrances.hosts
+    hosts = hosts | {"web2": replace(hosts["web2"], other_addresses=(ELSEWHERE,))}
+    assert internet.visit(has_logins=has_logins, sites=sites, hosts=hosts) == []
+
+
+@pytest.mark.parametrize(
+    ("has_logins", "failure"), [(True, ("failed", "web2")), (False, ("failed",))]
+)
+def test_the_http_port_must_be_open_only_for_a_site_that_needs_it(internet, has_logins, failure):
+    internet.serve(WEB1)
+    internet.serve(WEB2, ["https"])
+    assert internet.visit(has_logins=has_logins) == [failure]
+
+    sites = [replace(internet.entrances.sites[0], needs_http=False)]
+    assert internet.visit(has_logins=has_logins, sites=sites) == []
+
+
+def test_a_host_reports_the_addresses_that_dns_can_name():
+    names = ("127.0.0.1", "fe80::1", "10.0.0.1", "2606:4700::1")
+    assigned = (*map(InterfaceAddress, names), InterfaceAddress("2606:4700::2", is_stable=False))
+    assert list_addresses(Network(assigned)) == ("2606:4700::1", "10.0.0.1")

@@ -275,3 +275,32 @@ def test_a_responding_host_with_the_last_release_proves_nothing(fleet, monkeypat
 
     assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
     assert read_status(fleet, 12)["drift"]
+
+
+def read_entrances(fleet):
+    return fleet.hosts[0].send_command("fleet checked status")["entrances"]
+
+
+@pytest.mark.parametrize(
+    ("authority", "proxy_settings", "needs_http"),
+    [
+        ("internal", "", False),
+        ("internal", "redirect-to-https = false", True),
+        ("letsencrypt", "", True),  # The CA connects to port 80 for each renewal.
+    ],
+)
+def test_port_80_is_required_only_if_the_file_needs_it(
+    fleet, authority, proxy_settings, needs_http
+):
+    text = FILE.replace('"none"', f'"{authority}"')
+    apply(fleet, f'{text}[config."web-server.default"]\n{proxy_settings}\n', "--yes")
+    fleet.wait(20)
+    fleet.closed_ports.add(("h2", 80))
+
+    assert [site["needs_http"] for site in read_entrances(fleet)["sites"]] == [needs_http]
+    read_status(fleet, 12 if needs_http else 0)
+
+
+def test_the_hosts_report_their_other_addresses(fleet):
+    with patch.object(listeners, "read_listeners", lambda: Listeners(addresses=("2001:db8::1",))):
+        assert read_entrances(fleet)["hosts"]["h2"]["other_addresses"] == ("2001:db8::1",)

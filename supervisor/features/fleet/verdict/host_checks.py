@@ -79,6 +79,7 @@ class HostChecks:
             passed=tuple(passed),
             revision_id=self._document.content.id,
             idle_ports=listeners.list_idle_ports(host.services.values(), self._listeners),
+            addresses=self._listeners.addresses,
         )
 
     def _list_requirements(self) -> list[Requirement]:

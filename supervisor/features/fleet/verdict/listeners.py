@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import ip_address
+from typing import Final
 
 from msgspec import Struct
 
@@ -19,17 +21,22 @@ from supervisor.model.listening import (
 )
 from supervisor.model.settings import format_listen_address
 from supervisor.model.template_rendering.disclosure import parse_port
+from supervisor.ring.addresses import Network
+from supervisor.ring.netlink import read_network
 from supervisor.service.instance import Service
+
+ADDRESSES_MAX: Final = 8  # They share one fact with the findings.
 
 
 class Listeners(Struct, frozen=True, kw_only=True):
     """The addresses of a host's listening TCP sockets by port, and its open UDP ports.
 
-    Both are empty if the kernel does not tell.
+    Both are empty if the kernel does not tell. `addresses` are those of the host's interfaces.
     """
 
     tcp: Mapping[int, Sequence[str]] = {}
     udp: frozenset[int] = frozenset()
+    addresses: tuple[str, ...] = ()
 
     def is_private(self, port: int) -> bool:
         """Return whether a port is open, but only on loopback."""
@@ -42,9 +49,18 @@ def read_listeners() -> Listeners:
         for listener in sock_diag.iter_sockets(socket.IPPROTO_TCP, sock_diag.LISTENING):
             addresses.setdefault(listener.port, []).append(normalize_ip(listener.address))
         udp_sockets = sock_diag.iter_sockets(socket.IPPROTO_UDP, sock_diag.UNCONNECTED)
-        return Listeners(tcp=addresses, udp=frozenset(item.port for item in udp_sockets))
+        udp_ports = frozenset(item.port for item in udp_sockets)
     except OSError:
-        return Listeners()
+        addresses, udp_ports = {}, frozenset()
+    return Listeners(tcp=addresses, udp=udp_ports, addresses=list_addresses(read_network()))
+
+
+def list_addresses(network: Network) -> tuple[str, ...]:
+    """Return the addresses of a host to which DNS can point, starting with the public ones."""
+    stable = {ip_address(item.host) for item in network.assigned if item.is_stable}
+    usable = (item for item in stable if not (item.is_loopback or item.is_link_local))
+    ordered = sorted(usable, key=lambda item: (not item.is_global, str(item)))
+    return tuple(map(str, ordered[:ADDRESSES_MAX]))
 
 
 def list_idle_ports(services: Iterable[Service], listeners: Listeners) -> tuple[int, ...]:

@@ -15,6 +15,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.features.certificates.core.documents import (
     AUTHORITIES,
+    INTERNAL_CA,
     authority_key,
     list_requests,
     read_authority,
@@ -50,6 +51,14 @@ class Site(Struct, frozen=True, kw_only=True):
 def read_certificates(host: Host, proxy_group: str) -> dict[str, CertificateRow]:
     names = list(list_requests(host.records, proxy_group))
     return {row.name: row for row in build_certificate_rows(host, proxy_group, names)}
+
+
+def needs_http(certificate: CertificateRow | None, proxy_config: Mapping[str, Any]) -> bool:
+    """Return whether a site is served over plain HTTP, or its CA connects there for a renewal."""
+    if certificate is None or proxy_config.get("redirect-to-https") is False:
+        return True
+    is_from_acme = not certificate.is_uploaded and certificate.authority != INTERNAL_CA
+    return is_from_acme and "*" not in certificate.name  # A wildcard is proven through DNS.
 
 
 class SiteChecks:

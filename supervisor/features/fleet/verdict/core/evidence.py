@@ -26,6 +26,7 @@ class CheckReport(Struct, frozen=True):
         revision_id: The revision of the declaration that was checked.
         at: The Unix time at which the host published these results.
         idle_ports: The ports that its services export or publish, but do not use for TCP.
+        addresses: The IP addresses of the host's interfaces.
     """
 
     rounds: tuple[bytes, ...] = ()
@@ -34,6 +35,7 @@ class CheckReport(Struct, frozen=True):
     revision_id: bytes = b""
     at: float = 0.0
     idle_ports: tuple[int, ...] = ()
+    addresses: tuple[str, ...] = ()
 
 
 class MissingLeader(Struct, frozen=True, kw_only=True):
