@@ -20,13 +20,13 @@ from supervisor.cluster.rollout.core.proposal import find_last_good_state
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.events.events_page import fetch_recent_events
-from supervisor.features.fleet.messages import GetFleetStatus
 from supervisor.features.fleet_summary.groups import build_member_row, find_pending_release
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
 from supervisor.features.metrics import graphs
 from supervisor.features.symptoms.ring_symptoms import iter_host_symptoms
 from supervisor.features.web_base.context import HOSTS_TRIED, PAGE_SIZE, PageContext, parse_number
 from supervisor.features.web_base.rendering import format_hostnames
+from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import count_instances
 from supervisor.features.web_ui.hosts import get_host_line, list_idle_hosts
 from supervisor.gossip.messages import MemberHealth
@@ -58,7 +58,7 @@ CONFIG_TIMEOUT_S: Final = 2.0
 async def show(context: PageContext, name: str) -> tuple[str, dict[str, object]]:
     """Return the template name and the template's values for a group's page."""
     host = context.host
-    fleet = await context.send(GetFleetStatus())
+    fleet = await read_fleet_status(context)
     idle_hosts = list_idle_hosts(host)
     try:
         status = await context.send(GetRollout(group=name))

@@ -44,7 +44,7 @@ from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.features.drift.messages import RunChecks
 from supervisor.features.events import events_page
-from supervisor.features.fleet.messages import FleetStatus, GetFleetStatus
+from supervisor.features.fleet.messages import FleetStatus
 from supervisor.features.fleet_summary import overview
 from supervisor.features.fleet_summary.groups import (
     ChangeLine,
@@ -80,6 +80,7 @@ from supervisor.features.web_base.context import (
 from supervisor.features.web_base.rendering import render_page, see_other, serve_static
 from supervisor.features.web_ui import configuration, group, live, logs, session
 from supervisor.features.web_ui.actions import parse_action_form
+from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import GroupCount, count_instances
 from supervisor.features.web_ui.hosts import (
     build_host_lines,
@@ -232,7 +233,7 @@ async def show_home(context: PageContext) -> Page:
         zone=context.query("zone"),
         needs_attention=bool(context.query("attention")),
     )
-    fleet = await context.send(GetFleetStatus())
+    fleet = await read_fleet_status(context)
     # The first problem that names a host is its most severe one.
     problem_levels = {
         name: problem.level for problem in reversed(fleet.problems) for name in problem.hosts
@@ -358,7 +359,7 @@ def _list_incidents(host: Host, group_list: GroupList) -> list[IncidentLine]:
 
 
 async def show_groups(context: PageContext) -> Page:
-    fleet = await context.send(GetFleetStatus())
+    fleet = await read_fleet_status(context)
     group_list = await _list_groups(context, fleet)
     start = parse_number(context.query("from"))
     text = context.query("q")
