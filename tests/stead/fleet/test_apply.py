@@ -4,6 +4,7 @@ import json
 import tomllib
 from itertools import count
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -344,3 +345,17 @@ def test_applying_again_completes_an_interrupted_command(tmp_path, monkeypatch, 
             assert fleet.hosts[-1].serves(password=get_password(fleet))
             assert list_readers(fleet.hosts[0]) == ["h1", fleet.hosts[-1].name]
     assert position > 10
+
+
+def test_storing_a_secret_does_not_read_all_others(fleet, monkeypatch):
+    apply(fleet, FILE, "--yes")
+    count = 100
+    tables = "".join(
+        f'[secret.s{number}]\nkeys = ["web.default:s{number}"]\ngenerate = true\n'
+        for number in range(count)
+    )
+    monkeypatch.setattr(sealed, "parse", parse := Mock(wraps=sealed.parse))
+
+    apply(fleet, FILE + tables, "--yes", "--wait=0")
+
+    assert parse.call_count < 25 * count

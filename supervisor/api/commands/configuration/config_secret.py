@@ -136,6 +136,15 @@ def _list_shared_secrets(host: Host, group: str) -> list[sealed.SealedSecret]:
     ]
 
 
+def _find_previous(host: Host, group: str, name: str) -> sealed.SealedSecret | None:
+    """Return the secret from which a new value has taken its default readers."""
+    with suppress(InputError):
+        return sealed.get_stored_secret(host.records, group, name) or max(
+            _list_shared_secrets(host, group), key=lambda other: other.at, default=None
+        )
+    return None
+
+
 @handler()
 async def get_recipients(
     host: Host, request: GetSecretRecipients, _: ProgressCallback
@@ -147,7 +156,7 @@ async def get_recipients(
     readers = sealed.choose_readers(
         find_public_keys(host, request.hosts),
         sealed.get_stored_secret(host.records, group, name),
-        _list_shared_secrets(host, group),
+        () if request.hosts else _list_shared_secrets(host, group),
     )
     if not request.hosts:
         if (allowed := get_allowed_readers(host.records, group, name)) is not None:
@@ -195,13 +204,9 @@ async def store_value(
     if isinstance(request, ApplySecret):
         secret = replace(secret, at=clock.wall())  # The client's clock may be wrong.
     gone = find_terminated_readers(host.ring, group)
-    with suppress(InputError):
-        previous = sealed.get_stored_secret(host.records, group, name) or max(
-            _list_shared_secrets(host, group), key=lambda other: other.at, default=None
-        )
-        if previous is not None and request.has_default_readers:
-            secret = secret.with_admitted(previous.list_admitted())
-            gone |= previous.list_dropped()
+    if request.has_default_readers and (previous := _find_previous(host, group, name)):
+        secret = secret.with_admitted(previous.list_admitted())
+        gone |= previous.list_dropped()
     if allows_rollback:
         secret = secret.with_fallback(choose_fallback(host, group, name), gone)
         if not keeps_readers_in_rollback(

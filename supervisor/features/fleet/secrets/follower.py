@@ -11,6 +11,7 @@ The hosts do this themselves, so it also happens if `stead apply` is interrupted
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from steadlib.errors import InputError, SteadError, with_next
@@ -24,6 +25,7 @@ from supervisor.features.fleet.secrets.consents import Consent, ConsentFile
 from supervisor.features.fleet.secrets.removals import Removals
 
 POLL_S: Final = 2.0  # The interval between checks while a removal waits for something.
+PAUSE_S: Final = 0.25  # A check reads all secrets, so many new ones must not cause a check each.
 
 
 class ReaderFollower(HostPart):
@@ -49,7 +51,9 @@ class ReaderFollower(HostPart):
             changes.consume_if_due()
             is_synchronized = host.sync.is_initial_sync_complete and not host.sync.waiting_reason
             is_waiting = await self._step() if is_synchronized else bool(self._file.consents)
+            next_check_at = clock.now() + PAUSE_S
             await changes.wait_until_due(clock.now() + POLL_S if is_waiting else None)
+            await asyncio.sleep(max(0.0, next_check_at - clock.now()))
 
     async def _step(self) -> bool:
         """Do what is possible now, and return whether to check again soon."""
