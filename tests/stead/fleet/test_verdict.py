@@ -304,3 +304,20 @@ def test_port_80_is_required_only_if_the_file_needs_it(
 def test_the_hosts_report_their_other_addresses(fleet):
     with patch.object(listeners, "read_listeners", lambda: Listeners(addresses=("2001:db8::1",))):
         assert read_entrances(fleet)["hosts"]["h2"]["other_addresses"] == ("2001:db8::1",)
+
+
+def test_the_incident_of_a_lost_host_ends_when_the_file_replaces_it(fleet):
+    _, unlisted = fleet.add_hosts(2)
+    fleet.wait(5)
+    apply(fleet, FILE.replace("[service.db]", 'h3 = ["web"]\n[service.db]'), "--yes")
+    fleet.hosts[2].power_off()
+    fleet.wait(60)
+    assert [host[:2] for _, host in list_incidents(fleet)] == ["h3"]
+
+    apply(fleet, FILE, "--yes")
+    fleet.wait(10)
+    assert list_incidents(fleet) == []
+
+    unlisted.power_off()  # The file says nothing about this host.
+    fleet.wait(60)
+    assert [host[:2] for _, host in list_incidents(fleet)] == ["h4"]
