@@ -347,6 +347,7 @@ def test_applying_again_completes_an_interrupted_command(tmp_path, monkeypatch, 
     assert position > 10
 
 
+@pytest.mark.long
 def test_storing_a_secret_does_not_read_all_others(fleet, monkeypatch):
     apply(fleet, FILE, "--yes")
     count = 100
