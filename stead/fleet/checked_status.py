@@ -12,8 +12,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.cli.invocation import get_relay
+from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.core.state import Problem, RequirementRow, RequirementState
 from supervisor.features.fleet.messages import FleetStatus
+from supervisor.features.fleet.verdict.core.observations import ProblemKind
 from supervisor.features.fleet.verdict.core.problems import is_unmet
 from supervisor.model.verdict import Level
 
@@ -21,15 +23,35 @@ from supervisor.model.verdict import Level
 STACK_CHECK: Final = ContextVar[Callable[[], list[Problem] | None]](
     "stack check", default=lambda: None
 )
+NO_VERDICT: Final = Problem(
+    kind=ProblemKind.UNVERIFIED,
+    level=Level.UNVERIFIED,
+    group="",
+    hosts=(),
+    text="the responding host has an earlier version of Stead, which cannot check all requirements",
+    symptoms=(),
+    next_step="run stead sup upgrade on each host, or stead apply for SSH hosts",
+)
+
+
+def lacks_verdict(status: FleetStatus) -> bool:
+    """Return whether the status is from Stead 0.5.0, which lists only the failures it knows."""
+    return bool(status.groups) and not status.requirements
 
 
 def add_visits(status: FleetStatus) -> FleetStatus:
-    if not (status.entrances.sites or status.entrances.ports):
+    if lacks_verdict(status):  # Such a host names no place to visit.
+        return _extend(status, [NO_VERDICT], [])
+    entrances = status.entrances
+    if entrances == Entrances():
         return status
-    from stead.fleet.outside.visits import visit_fleet  # This import is slow.
+    from stead.fleet.outside.visits import visit_balancer, visit_fleet  # This import is slow.
 
-    verdict = visit_fleet(status.entrances, has_logins=get_relay() is not None)
-    return _extend(status, verdict.list_problems(), verdict.list_rows())
+    verdicts = [visit_balancer(entrances.balancer_url)] if entrances.balancer_url else []
+    verdicts.append(visit_fleet(entrances, has_logins=get_relay() is not None))
+    for verdict in verdicts:
+        status = _extend(status, verdict.list_problems(), verdict.list_rows())
+    return status
 
 
 def add_stack_check(status: FleetStatus) -> FleetStatus:

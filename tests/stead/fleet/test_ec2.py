@@ -456,6 +456,13 @@ def test_a_role_with_fewer_instances_than_the_file_says_is_no_success(fleet):
     apply(fleet, text)
 
 
+def test_a_port_that_the_security_groups_close_is_not_tried(fleet):
+    fleet.publish("t/worker/1")
+    _, web = start(fleet)
+    fleet.closed_ports.add((web.name, 9000))
+    apply(fleet, FILE + WORKER.replace("[config", 'publish = ["any"]\n[config'), "--yes")
+
+
 @pytest.mark.long
 def test_electors_that_cannot_be_chosen_in_a_partition_are_no_success(fleet):
     for role in ("db", "web", "db", "db"):
