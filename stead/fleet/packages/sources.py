@@ -46,8 +46,8 @@ from supervisor.features.fleet.core.declaration import Build
 HASH_BYTES: Final = 12
 INSTALLED_DIRS: Final = ("node_modules", "bower_components", ".venv", "venv")
 INSTALLED_CACHES: Final = (".cache", ".vite")  # Development servers write these in node_modules.
-# Captures the arguments of a command that may copy files into the package.
-COPY_COMMAND: Final = re.compile(r"\b(?:cp|install|mv|rsync|tar)[ \t]([^;&|\n]*)")
+# Captures the name and the arguments of a command that may copy files into the package.
+COPY_COMMAND: Final = re.compile(r"\b(cp|install|mv|rsync|tar)[ \t]([^;&|\n]*)")
 # Matches a path or a pattern, such as `./dist/*`, that is below the working directory.
 RELATIVE_PATTERN: Final = re.compile(r"(?!.*\.\.)[\w.*][\w.*@+/-]*")
 # A first build pins its downloads in these files, and corrects the guesses of a generated plan.
@@ -228,17 +228,30 @@ def _walk_installed(top: Path, skipped: Collection[Path]) -> Iterator[Path]:
 def _list_copied_in_place(place: PlanPlace, plan: Plan, scope: Scope) -> Iterator[Path]:
     """Yield what the steps may copy by a relative path, while they run in the project."""
     commands = COPY_COMMAND.findall(read_steps(place, plan).replace("\\\n", " "))
-    words = {re.sub(r"[\"']", "", word) for command in commands for word in command.split()}
+    words = {
+        (command, re.sub(r"[\"']", "", word))
+        for command, arguments in commands
+        for word in arguments.split()
+    }
     for directory in scope.working_dirs:
         if not directory.is_relative_to(scope.project):
             continue
-        for word in filter(RELATIVE_PATTERN.fullmatch, words):
-            paths = directory.glob(word) if "*" in word else [directory / word]
-            for path in paths:
+        for command, word in words:
+            for path in _expand_word(word, directory):
                 is_output = any(map(path.is_relative_to, scope.outputs))
-                is_hidden = word.rpartition("/")[2].startswith("*") and path.name.startswith(".")
-                if not is_output and not is_hidden and path.suffix != ".log":
+                # The program `install` copies no directories. `cargo install --path .` builds one.
+                is_built = command == "install" and path.is_dir()
+                if not is_output and not is_built and path.suffix != ".log":
                     yield path
+
+
+def _expand_word(word: str, directory: Path) -> list[Path]:
+    """Return the paths below a directory that a shell would find for an argument."""
+    if not RELATIVE_PATTERN.fullmatch(word):
+        return []
+    paths = directory.glob(word) if "*" in word else [directory / word]
+    skips_hidden = word.rpartition("/")[2].startswith("*")
+    return [path for path in paths if not (skips_hidden and path.name.startswith("."))]
 
 
 def _list_files(top: Path, skipped: Collection[Path]) -> Iterator[Path]:

@@ -180,6 +180,23 @@ def test_a_shell_plan_counts_only_the_ignored_files_that_it_copies(clone):
     assert read(clone).local_hash
 
 
+@pytest.mark.parametrize(
+    ("command", "counted"),
+    [
+        ('cargo install --path . --root "$pkg_prefix"', []),
+        ('pip install --prefix "$pkg_prefix" .', []),
+        ('install -D target/debug/api "$pkg_prefix/bin/api"', ["target/debug/api"]),
+    ],
+)
+def test_an_install_command_counts_files_but_no_directories(clone, command, counted):
+    (clone / "plan.toml").unlink()
+    write(clone / "plan.sh", f"pkg_name=api\ndo_install() {{\n  {command}\n}}\n")
+    write(clone / ".git/info/exclude", "target\n.venv\n")
+    write(clone / "target/debug/api", "")
+    write(clone / ".venv/lib/a.py", "")
+    assert list(read(clone).work_files) == counted
+
+
 def test_only_a_shell_plan_may_write_new_files_and_locks_into_its_sources(clone):
     edits = ["server", "package-lock.json", "hooks/init"]
     write(clone / "package-lock.json", "{}")
