@@ -64,6 +64,7 @@ class Options:
     # The layer cache that holds an image from the user's machine, and the hash of its inputs.
     received_image: tuple[str, str] | None = None
     provided_keys: tuple[str, ...] = ()  # The configuration keys that the deployment sets.
+    service_group: str = ""  # The group that a fleet runs the package in, for use in messages.
     generates_secrets: bool = False  # Whether the deployment generates keys such as SECRET_KEY.
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)

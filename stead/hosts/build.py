@@ -233,6 +233,7 @@ class Builder:
             is_brief=self._source.is_brief,
             refused_faults=self._source.refused_faults,
             provided_keys=self._source.provided_keys,
+            service_group=self._source.service_group,
         )
         return self._call_build(request)
 

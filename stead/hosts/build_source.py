@@ -23,6 +23,7 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         is_brief: Whether to omit the progress of a build that goes well.
         refused_faults: The findings that fail the build. See builder/execution/faults.py.
         provided_keys: The configuration keys that the deployment sets.
+        service_group: The group that a fleet runs the package in, for use in messages.
         ignored_sources: The files that the steps can package although Git ignores them.
     """
 
@@ -39,4 +40,5 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     is_brief: bool = False
     refused_faults: tuple[str, ...] = ()
     provided_keys: tuple[str, ...] = ()
+    service_group: str = ""
     ignored_sources: tuple[str, ...] = ()

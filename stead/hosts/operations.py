@@ -148,6 +148,7 @@ class BuildPackage(Operation[str], tag="build_package"):
     is_brief: bool = False
     refused_faults: tuple[str, ...] = ()
     provided_keys: tuple[str, ...] = ()
+    service_group: str = ""
 
 
 class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):

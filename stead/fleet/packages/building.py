@@ -72,6 +72,7 @@ class BuildJob(Struct, frozen=True):
             is_brief=True,
             refused_faults=tuple(fault for fault in Fault if {fault, "all"}.isdisjoint(accepted)),
             provided_keys=tuple(self._list_provided_keys()),
+            service_group=str(fleet.services[self.service].spec.service_group),
             ignored_sources=tuple(name for name in ignored_sources if not name.startswith("../")),
             check_plan=partial(
                 require_answers,

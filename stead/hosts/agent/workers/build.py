@@ -50,6 +50,7 @@ def build_package(request: BuildPackage) -> str:
         image_values=request.image_values,
         received_image=request.received_image,
         provided_keys=request.provided_keys,
+        service_group=request.service_group,
         generates_secrets=True,
     )
     reporter = Reporter(is_brief=request.is_brief, refused_faults=request.refused_faults)
