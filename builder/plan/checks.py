@@ -11,7 +11,7 @@ A probe is a readiness or health check.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from itertools import combinations, islice
 from pathlib import Path
@@ -65,6 +65,7 @@ ADDRESS_OR_PORT = re.compile(r"(?:[\w-]+\.)*sys\.ip|(?:[\w-]+\.)+cfg\.(?:[\w-]+[
 SHELL_VARIABLE = re.compile(r"\$\{?(?:HOME|PWD|\w*PATH|out|src|plan_dir|pkg_\w+)\b|\$\(pkg_")
 # Matches a line without a comment whose punctuation already separates it from the next one.
 TERMINATED_LINE = re.compile(r"[^#]*(?:[;,{\[>]|(?<!\})\})\s*")
+DOCUMENT_NAME = re.compile(r"(?i)readme.*|.*\.(?:md|rst|adoc)")
 # An application may have a directory such as `Config`, but hardly a name that resembles these.
 UNMISTAKABLE_NAMES = ("hooks", "default.toml", "config.schema.json", "build.toml")
 HOOKS = (
@@ -403,8 +404,9 @@ def check_service(plan: Plan, plan_files: Folder, *, strict: bool) -> list[PlanF
         message = f"{hook!r} is not a hook{hint}"
         if strict:
             findings.append(make_error(f"hooks/{file}", message))
-        else:  # A plan.sh may keep other scripts beside its hooks.
-            is_misspelt = hook != "reload" and suggestion not in (None, *plan_files.hook_files)
+        else:  # A plan.sh may keep documents and other scripts beside its hooks.
+            is_other_file = hook == "reload" or DOCUMENT_NAME.fullmatch(file) is not None
+            is_misspelt = not is_other_file and suggestion not in (None, *plan_files.hook_files)
             findings.append(make_warning(f"hooks/{file}", message, is_mistake=is_misspelt))
     return findings
 
@@ -515,11 +517,19 @@ def _check_joined_lines(text: str, file: str) -> list[PlanFinding]:
     """Warn about one tag that joins two lines, preferably one that changes their meaning."""
     numbers, lines = list(iter_joined_lines(text, name=file)), text.split("\n")
     for number in numbers:
-        earlier = (line for line in reversed(lines[: number - 1]) if line.strip())
-        previous = next((line for line in earlier if not line.lstrip().startswith("{{~")), ";")
-        if not TERMINATED_LINE.fullmatch(previous):
+        previous = _find_content_line(reversed(lines[: number - 1])) or ";"
+        following = _find_content_line(lines[number:])
+        is_separated = TERMINATED_LINE.fullmatch(previous) or (
+            "#" not in previous and following.startswith((",", "}", "]"))
+        )
+        if not is_separated and not file.endswith(".json"):  # Line breaks mean nothing in JSON.
             return [make_warning(file, JOINED_LINES_WARNING, number, is_mistake=True)]
     return [make_warning(file, JOINED_LINES_WARNING, number) for number in numbers[:1]]
+
+
+def _find_content_line(lines: Iterable[str]) -> str:
+    """Return the first line that is neither blank nor a tag that joins lines, or ""."""
+    return next((line for line in map(str.strip, lines) if line and not line.startswith("{{~")), "")
 
 
 def _check_leader_guards(text: str, file: str) -> list[PlanFinding]:
