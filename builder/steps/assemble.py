@@ -28,7 +28,6 @@ from builder.build_state import Session
 from builder.execution.builddir import remove
 from builder.execution.cross_compilation.binaries import describe_foreign_binaries
 from builder.execution.environment import release_to_epoch
-from builder.execution.faults import Fault
 from builder.execution.options import Options
 from builder.execution.reporter import ADVICE_PREFIX, WARNING_PREFIX
 from builder.outputs.archive import find_parts_offset, write_package
@@ -457,12 +456,9 @@ def remove_secrets(session: Session, tree: Path) -> None:
     if warning:
         session.reporter.warning(warning)
     if omissions := redaction.format_warning(plan.folders):
-        from builder.steps.secret_removal.needed_secrets import list_needed_secrets  # This is slow.
+        from builder.steps.secret_removal import needed_secrets  # This import is slow.
 
-        if needed := list_needed_secrets(session, redaction):
-            omissions = f"the service uses {', '.join(needed)}, but Stead has {omissions}"
-            session.reporter.fault(Fault.OMITTED_SECRETS, omissions)
-        else:
+        if not needed_secrets.report_needed_secrets(session, redaction):
             session.reporter.advise(omissions)
 
 

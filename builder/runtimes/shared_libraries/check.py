@@ -1,8 +1,8 @@
 """Check that a package's interpreters and shared libraries will be found on other hosts.
 
 The build fails if the package's own command cannot start even on the build machine. A job that
-cannot start there is a fault, because no deployment runs it. Other findings are advice, because
-many working packages contain files that are never used.
+can start on no host, whatever is installed there, is a fault, because no deployment runs it. Other
+findings are advice, because many working packages contain files that are never used.
 """
 
 from __future__ import annotations
@@ -74,8 +74,7 @@ def check_can_run(
             next=_advise(session, fatal_needs),
             missing=sorted({need.name for need in fatal_needs}),
         )
-    if session.target == host_target():
-        _check_jobs(session, check, tree)
+    _check_jobs(session, check, tree)
     needs = [need for file_needs in check.needs.values() for need in file_needs]
     missing = [need for need in needs if not need.is_on_build_machine]
     host_only = [need for need in needs if need.is_on_build_machine]
@@ -95,13 +94,11 @@ def _check_jobs(session: Session, check: _Check, tree: Path) -> None:
     processes = session.plan.service.processes if session.plan.service else {}
     for name in (name for name, process in processes.items() if process.schedule):
         with translate_os_errors(tree):
-            needs = check.list_missing_for_hook(get_hook_name(name))
-        if uses_host_runtime(session.plan_text):
-            needs = [need for need in needs if need.is_library]
+            needs = check.list_unmeetable_needs(get_hook_name(name))
         if needs:
             session.reporter.fault(
                 Fault.MISSING_SOFTWARE,
-                f"the job {name} cannot start, even on this machine; not found: "
+                f"the job {name} cannot start on any host; not found: "
                 f"{_describe(needs)}; {_advise(session, needs)}",
             )
 
@@ -167,26 +164,28 @@ class _Check:
             return []
         return [need for needs in missing for need in needs]
 
-    def list_missing_for_hook(self, name: str) -> list[Need]:
-        """Return what keeps the program of a hook from starting on the build machine."""
+    def list_unmeetable_needs(self, name: str) -> list[Need]:
+        """Return what a hook's program needs, and no host can have.
+
+        That is a missing or non-executable file of the package itself, or an interpreter whose name
+        ends in a carriage return. The hosts may have any other program or library.
+        """
         view = self._view
         if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
             return []
         hook = f"{view.prefix}/hooks/{name}"
-        text = self._read_script(hook)
-        command = parse_command(text, view.prefix)
+        command = parse_command(self._read_script(hook), view.prefix)
         program = self._find_program(command)
         if not program:
-            may_be_created = "/" in command and self._is_file(f"{view.prefix}/hooks/init")
-            return [] if may_be_created else list(self._examine_program(command, hook))
-        if not view.is_own(program):
-            return []
-        return [
-            need
-            for need in self._examine(view.resolve(program), self._read_script(program))
-            if not need.is_on_build_machine
-            and not (SETS_LIBRARY_PATH if need.is_library else SETS_PATH).search(text)
-        ]
+            may_be_created = self._is_file(f"{view.prefix}/hooks/init")
+            if may_be_created or not view.is_own(command):
+                return []
+            return [Need(view.shorten(hook), f"./{view.shorten(command)}", False)]
+        interpreter = parse_interpreter(self._read_script(program)) if view.is_own(program) else ""
+        is_missing = view.is_own(interpreter) and not self._is_executable(interpreter)
+        if is_missing or interpreter.endswith("\r"):
+            return [Need(view.shorten(program), view.shorten(interpreter), False)]
+        return []
 
     def _list_missing_scripts(self) -> list[Need]:
         """Return the absent files that workers and jobs would run. No deployment tests a job."""

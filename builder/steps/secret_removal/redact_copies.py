@@ -32,6 +32,7 @@ from builder.source.folder import (
 from builder.steps.secret_removal.private_files import is_mentioned_in_plan
 from builder.steps.secret_removal.public_part import (
     extract_public_content,
+    find_env_secrets,
     has_sensitive_name,
     is_env_file,
     may_be_settings,
@@ -61,16 +62,17 @@ class RedactionResult(Struct, frozen=True):
             omissions.append(f"the secrets in {abbreviate_names(env_files)}")
         if not omissions:
             return ""
-        name = (*self.removed, *env_files)[0]
-        advice = (
-            f'add include = ["{name}"] under folder = "{folders[0].path}" in plan.toml'
-            if folders
-            else "name the file explicitly in the step that installs it"
-        )
+        advice = advise_packaging((*self.removed, *env_files)[0], folders)
         return (
             f"excluded from the package: {' and '.join(omissions)}; "
             f"to package a file unchanged, {advice}"
         )
+
+
+def advise_packaging(name: str, folders: Sequence[FolderSource]) -> str:
+    if folders:
+        return f'add include = ["{name}"] under folder = "{folders[0].path}" in plan.toml'
+    return "name the file explicitly in the step that installs it"
 
 
 def redact_copies(
@@ -92,7 +94,8 @@ def redact_copies(
         for source in folders
         for path in iter_included_files(source, resolve_source_dir(source, application))
     }
-    files = list_git_files(application) or FileFilter(application).walk()
+    tracked = list_git_files(application) or {}
+    files = tracked or FileFilter(application).walk()
     originals = index_candidate_files(
         application,
         (path for path in files if not any(path.is_relative_to(other) for other in excluded_dirs)),
@@ -102,6 +105,8 @@ def redact_copies(
     for copy in find_possible_copies(tree, originals):
         with translate_os_errors(copy):
             data = copy.read_bytes()
+            if not data and _has_masked_secrets(application / copy.name, tracked):
+                changed.add(copy.name)
             # npm's hidden lock file has no original in the application, so it stands for itself.
             original: Path | None = copy
             if copy.name != NPM_HIDDEN_LOCK:
@@ -126,6 +131,13 @@ def redact_copies(
         else:
             changed.add(str(path))
     return RedactionResult(tuple(sorted(removed)), tuple(sorted(changed)))
+
+
+def _has_masked_secrets(path: Path, tracked: Mapping[Path, bool]) -> bool:
+    """Return whether a tracked file has secrets, and the sandbox shows it to the steps as empty."""
+    if path.name != ".env" or not tracked.get(path) or not path.is_file():
+        return False
+    return bool(find_env_secrets(path.read_text("utf-8", "replace")))
 
 
 def index_candidate_files(application: Path, files: Iterable[Path]) -> Mapping[str, Sequence[Path]]:

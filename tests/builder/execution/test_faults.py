@@ -1,8 +1,11 @@
 """A build for a fleet fails for a fault, and is silent about what correct plans have too."""
 
 import io
+import re
 import subprocess
+import sys
 import tarfile
+import tomllib
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +22,7 @@ from builder.source.scheme import FetchedFile
 from builder.steps.assemble import write_files
 from builder.steps.build_paths import check_build_path
 from builder.steps.step_warnings import UNBUILT_PROJECT
+from stead.fleet.fleet_file import parse_fleet_file
 from steadlib.errors import BuildError
 from tests.support.builder.workshop import Workshop
 
@@ -40,6 +44,11 @@ KEY = "-----BEGIN PRIVATE KEY-----\n" + "A" * 64 + "\n-----END PRIVATE KEY-----\
 PRINT_UNBUILT = f"[steps]\nbuild = \"echo 'stead: warning: {UNBUILT_PROJECT}'\"\n"
 
 
+def track_files(directory):
+    for arguments in (["init", "-q"], ["add", "."]):
+        subprocess.run(["git", *arguments], cwd=directory, check=True)
+
+
 @pytest.fixture
 def deploy(tmp_path, capsys):
     """Return a function that builds as `stead apply` does, and returns the fault or ""."""
@@ -47,8 +56,7 @@ def deploy(tmp_path, capsys):
 
     def run(text, files, *, file="plan.toml", **options):
         directory = workshop.plan(text, file=file, **files)
-        for arguments in (["init", "-q"], ["add", "."]):
-            subprocess.run(["git", *arguments], cwd=directory, check=True)
+        track_files(directory)
         reporter = Reporter(is_brief=True, refused_faults=list(Fault))
         try:
             build(directory, replace(workshop.options, **options), reporter)
@@ -82,6 +90,10 @@ def test_only_a_certain_mistake_in_a_plan_is_refused(deploy, text, files, is_fau
     [
         ({"hooks__health-chek": "#!/bin/sh\n"}, True),
         ({"hooks__reload": "#!/bin/sh\n"}, False),
+        ({"hooks__README_dot_md": "The hooks.\n"}, False),
+        ({"config__a": '{\n"a": 1\n{{~#if cfg.a}}\n  , "b": 2\n{{~/if}}\n}\n'}, False),
+        ({"config__a_dot_json": '{"a":\n{{~#if cfg.a}}\n1\n{{~else}}\n2\n{{~/if}}\n}\n'}, False),
+        ({"config__a": "a {\n{{~#if cfg.a}}\nlimit 1; # Low\n{{~/if}}\n}\n"}, True),
         ({"config__a": "# Limits\n{{~#if cfg.a}}\nlimit 1\n{{~/if}}\nend\n"}, True),
         ({"config__a": "a 1;\n{{~#if cfg.a}}\nlimit 1;\n{{~/if}}\nend;\n"}, False),
     ],
@@ -103,14 +115,21 @@ def test_the_ready_made_plans_and_the_examples_have_no_mistakes():
 
 
 @pytest.mark.parametrize(
-    ("command", "is_fault"),
-    [("no-such-program", True), ("{{pkg.path}}/app/report", True), ("sleep 1", False)],
+    ("command", "interpreter", "is_fault"),
+    [
+        ("{{pkg.path}}/app/report", "/bin/sh\r", True),
+        ("{{pkg.path}}/app/plan.toml", "/bin/sh", True),  # This file is not executable.
+        ("sleep 1", "/bin/sh\r", False),
+        # The hosts may have these programs, whether or not the build machine does.
+        ("only-on-hosts renew", "/bin/sh", False),
+        ("git gc", "/bin/sh", False),
+        ("{{pkg.path}}/app/report", "/opt/only-on-hosts", False),
+    ],
 )
-def test_a_job_that_cannot_start_is_refused(deploy, command, is_fault):
-    """The package always has a script without its interpreter, which only one job runs."""
+def test_a_job_that_can_start_on_no_host_is_refused(deploy, command, interpreter, is_fault):
     steps = COPY.replace("cp -R", "chmod +x report; cp -R")
     job = f'[process.report]\nrun = "exec {command}"\nevery = "1h"\n'
-    fault = deploy(PACKAGE + SERVICE + steps + job, {"report": "#!/no/such/interpreter\n"})
+    fault = deploy(PACKAGE + SERVICE + steps + job, {"report": f"#!{interpreter}\n"})
     assert fault == (Fault.MISSING_SOFTWARE if is_fault else "")
 
 
@@ -140,24 +159,91 @@ def test_a_command_that_links_to_a_build_tool_is_refused_once_a_hook_runs_it(tmp
 
 
 @pytest.mark.parametrize(
-    ("files", "keys", "is_fault"),
+    ("files", "is_fault"),
     [
-        ({"sign_dot_pem": KEY, "app_dot_py": 'open("sign.pem")'}, (), True),
-        ({"sign_dot_pem": KEY, "test_app_dot_py": 'open("sign.pem")'}, (), False),
-        ({"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": 'get("MAIL_TOKEN")'}, (), True),
-        (
-            {"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": 'get("MAIL_TOKEN")'},
-            ("env.MAIL_TOKEN",),
-            False,
-        ),
-        ({"_dot_env": "MAIL_TOKEN=abc123def", "app_dot_py": ""}, (), False),
-        # Nothing generates a secret that the plan does not declare.
-        ({"_dot_env": "SECRET_KEY=abc123def", "app_dot_py": 'get("SECRET_KEY")'}, (), True),
+        ({"app_dot_py": 'open("sign.pem")'}, True),
+        ({"app_dot_js": 'read("a // b", "sign.pem") // The key.'}, True),
+        ({"test_app_dot_py": 'open("sign.pem")'}, False),
+        ({"app_dot_py": 'open("sign.pem.enc")'}, False),
+        ({"app_dot_py": '"""Needs no\nsign.pem."""\nrun()  # It\'s not "sign.pem".'}, False),
+        ({"app_dot_js": "// sign.pem\n/*\n sign.pem\n*/"}, False),
+        ({"hooks__init": "#!/bin/sh\n# sign.pem\n"}, False),
     ],
 )
-def test_an_omitted_secret_is_refused_if_the_code_uses_it(deploy, files, keys, is_fault):
-    fault = deploy(PACKAGE + SERVICE + COPY, files, provided_keys=keys, generates_secrets=True)
+def test_an_omitted_file_is_refused_if_the_code_uses_it(deploy, files, is_fault):
+    fault = deploy(PACKAGE + SERVICE + COPY, {"sign_dot_pem": KEY, **files})
     assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
+
+
+MAIL = {"_dot_env": "MAIL_TOKEN=abc123def"}
+SESSION = {"_dot_env": "SECRET_KEY=abc123def"}
+MASTER_KEY = {"config__master_dot_key": "a" * 32, "app_dot_rb": "# or in config/master.key."}
+SESSION_SCHEMA = '{"properties": {"env": {"properties": {"SECRET_KEY": {"secret": true}}}}}'
+
+
+@pytest.mark.parametrize(
+    ("text", "files", "keys", "is_fault"),
+    [
+        ("", MAIL, (), True),  # A library may read the variable.
+        ("", MAIL, ("env.MAIL_TOKEN",), False),
+        ("", {"_dot_env_dot_production": "MAIL_TOKEN=abc123def"}, (), True),
+        ("", {"_dot_env_dot_development": "MAIL_TOKEN=abc123def"}, (), False),
+        ("", {**MAIL, "default_dot_toml": '[env]\n# MAIL_TOKEN = ""\n'}, (), True),
+        ("", {**MAIL, "default_dot_toml": '[env]\nMAIL_TOKEN = "public"\n'}, (), False),
+        ('setup = "# export MAIL_TOKEN=public"\n', MAIL, (), True),
+        ('setup = "export MAIL_TOKEN=$(cat /etc/mail)"\n', MAIL, (), False),
+        ('[connections]\nMAIL_TOKEN = "env.OTHER"\n', MAIL, (), False),
+        # Nothing generates a secret that the plan does not declare.
+        ("", SESSION, (), True),
+        ("", {**SESSION, "config_dot_schema_dot_json": SESSION_SCHEMA}, (), False),
+        ("", MASTER_KEY, (), True),
+        ("", MASTER_KEY, ("env.RAILS_MASTER_KEY",), False),
+    ],
+)
+def test_an_omitted_variable_is_refused_unless_it_gets_a_value(deploy, text, files, keys, is_fault):
+    plan = PACKAGE + SERVICE + text + COPY
+    fault = deploy(plan, files, provided_keys=keys, generates_secrets=True)
+    assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
+
+
+def test_an_omitted_variable_of_a_shell_plan_is_refused(deploy):
+    plan = SHELL_PLAN + 'do_install() { cp -R "$PLAN_CONTEXT" "$pkg_prefix/app"; }\n'
+    assert deploy(plan, MAIL, file="plan.sh") == Fault.OMITTED_SECRETS
+
+
+@pytest.mark.parametrize(
+    ("example", "key"), [("", "env.MAIL_TOKEN"), ("MAIL_TOKEN=\n", "mail_token")]
+)
+def test_the_advised_table_supplies_the_variable_of_a_generated_plan(tmp_path, example, key):
+    workshop, application = Workshop(tmp_path), tmp_path / "shop"
+    files = {
+        "package.json": '{"name": "shop", "scripts": {"start": "node server.js"}}',
+        "server.js": "require('http').createServer().listen(3000); process.env.MAIL_TOKEN",
+        ".env": "MAIL_TOKEN=abc123def\n",
+        ".env.example": example,
+    }
+    write_files(application, {name: text.encode() for name, text in files.items()})
+    subprocess.run([sys.executable, "-m", "stead", "plan", "init"], cwd=application, check=True)
+    # The build needs no Node.js for the generated service and configuration.
+    plan = application / "habitat/plan.toml"
+    service = plan.read_text().partition("[service]")[2].replace("exec node", "exec echo")
+    plan.write_text(f"{PACKAGE}{COPY}[service]{service}")
+    track_files(application)
+    options = replace(workshop.options, service_group="shop.blue", generates_secrets=True)
+    with pytest.raises(BuildError) as refusal:
+        build(application, options, Reporter(refused_faults=list(Fault)))
+    message = f"{refusal.value.cause} {refusal.value.next}"
+    assert "include" not in message
+    assert "abc123def" not in message
+    table = re.search(r"(\[secret\.\S+\]) with (keys = \[.*?\])", message)
+    document = tomllib.loads("\n".join(table.groups())) | {
+        "fleet": {"name": "shop"},
+        "hosts": {"localhost": ["web"]},
+        "service": {"shop": {"plan": ".", "roles": ["web"], "group": "blue"}},
+    }
+    fleet = parse_fleet_file(document, str(application / "fleet.toml"))
+    assert list(map(str, fleet.secret_keys)) == [f"shop.blue:{key}"]
+    build(application, replace(options, provided_keys=(key,)), Reporter(refused_faults=list(Fault)))
 
 
 @pytest.mark.parametrize(
