@@ -16,7 +16,7 @@ from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.core.state import Problem, RequirementRow, RequirementState
 from supervisor.features.fleet.messages import FleetStatus
 from supervisor.features.fleet.verdict.core.observations import ProblemKind
-from supervisor.features.fleet.verdict.core.problems import is_unmet
+from supervisor.features.fleet.verdict.core.problems import UPGRADE_ADVICE, is_unmet
 from supervisor.model.verdict import Level
 
 # A command that reaches a fleet through a cloud sets this to `CloudHosts.check_stack`.
@@ -30,7 +30,7 @@ NO_VERDICT: Final = Problem(
     hosts=(),
     text="the responding host has an earlier version of Stead, which cannot check all requirements",
     symptoms=(),
-    next_step="run stead sup upgrade on each host, or stead apply for SSH hosts",
+    next_step=UPGRADE_ADVICE,
 )
 
 

@@ -30,7 +30,9 @@ def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) ->
     """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
     certificate_error = _await_certificates(ring, fleet)
     status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
-    if lacks_verdict(status):  # Such a host does not wait, so its failures may be passing.
+    # Such a host does not wait, so its failures may be passing. If it has none, the remaining steps
+    # run before `confirm_visits` reports the missing verdict.
+    if lacks_verdict(status) and _list_unmet(status):
         raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
     if certificate_error and any(map(is_failure, status.problems)):
         # The certificate may have been issued just now, and be on its way to the proxies.

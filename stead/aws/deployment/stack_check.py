@@ -31,7 +31,7 @@ from supervisor.features.fleet.verdict.core.observations import ProblemKind
 from supervisor.model.verdict import Level
 
 UNDO: Final = "undo that change in the AWS account"
-RENEW: Final = "let the group use the latest version of its launch template, and run stead apply"
+RENEW: Final = "run stead apply; if the instance stays, raise the role's aws.generation"
 
 
 def check_stack(
@@ -42,6 +42,7 @@ def check_stack(
     try:
         if (stack := stacks.fetch_idle_stack(account, name, may_wait=False)) is None:
             return None
+        stacks.require_usable(stack)
         mark = read_mark(name, stacks.fetch_template(account, stack))
         settings = msgspec.convert(mark, StackRecord).settings
         return list(_list_problems(account, settings, stack.outputs, instances))
@@ -107,7 +108,9 @@ def _read_iam(account: Account, action: str, role: AwsRole, **request: str) -> d
 
 
 def _report(subject: str, difference: Difference) -> Problem:
-    advice = f"{UNDO}, or change aws.{difference.key} in the file" if difference.key else RENEW
+    advice = f"{UNDO}, or change aws.{difference.key} in the file"
+    if difference.needs_replacement:
+        advice = RENEW
     return _build_problem(Level.FAILED, f"{subject}: {difference.text}", advice)
 
 

@@ -42,9 +42,13 @@ def find_ignored_values(
         if not is_equal.get(name):
             variable = to_variable(name)
             cause = f"has another value than {variable}"
+            advice = f"to replace it, add --rotate {name}; to keep it, unset {variable}"
             if name not in is_equal:
                 cause = f"has a value, which no reachable reader can compare with {variable}"
-            advice = f"to replace it, add --rotate {name}; to keep it, unset {variable}"
+                advice = (
+                    f"to keep it, unset {variable} until a reader is reachable and upgraded; "
+                    f"to replace it, add --rotate {name}"
+                )
             yield ConflictError(f"secret {name}", cause, next=advice)
 
 

@@ -92,8 +92,6 @@ class PublishFleet(Request[int], tag="fleet publish"):
 class ShareDepotToken(Request[None], tag="fleet depot token"):
     """Have the depot's host publish the token that `stead apply` has just stored there."""
 
-    required_role = OperatorRole.ADMINISTER
-
 
 class AwaitFleet(Request[None], tag="fleet outcome"):
     """Wait until the fleet matches a revision."""

@@ -39,6 +39,7 @@ class RoleResources(Struct, frozen=True, kw_only=True):
 class Difference(Struct, frozen=True):
     key: str  # The key of an `aws` table that is not in force.
     text: str
+    needs_replacement: bool = False  # Whether it concerns an instance, and not its group.
 
 
 def compare_role(
@@ -98,9 +99,11 @@ def _compare_instances(
             continue
         name, kind = item["InstanceId"], item["InstanceType"]
         if role.instance_type not in ("", kind):
-            yield Difference("instance_type", f"{name} is a {kind}, not a {role.instance_type}")
+            text = f"{name} is a {kind}, not a {role.instance_type}"
+            yield Difference("instance_type", text, needs_replacement=True)
         elif instance_settings.get(name, "") not in ("", digest):
-            yield Difference("", f"{name} has another image, disk or generation than the file")
+            text = f"{name} has another image, disk or generation than the file"
+            yield Difference("generation", text, needs_replacement=True)
 
 
 def compare_gateways(settings: StackSettings, gateways: list[Row]) -> Iterator[Difference]:

@@ -27,6 +27,10 @@ from supervisor.features.fleet.verdict.core.observations import (
 from supervisor.model.verdict import Level
 
 CHANGING: Final = "changing"
+UPGRADE_ADVICE: Final = (
+    "upgrade the hosts: stead apply does so over SSH, and on AWS if you raise aws.generation; "
+    "otherwise, run stead sup upgrade on each"
+)
 # How a problem begins. `on` is " on HOSTS", or empty if it has no hosts.
 HEADLINES: Final = {
     ProblemKind.HOST_LOST: "{hosts} {verb} unreachable",

@@ -14,6 +14,7 @@ from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.fleet.verdict.core.evidence import Evidence, SecretState
 from supervisor.features.fleet.verdict.core.observations import Observation, ProblemKind
+from supervisor.features.fleet.verdict.core.problems import UPGRADE_ADVICE
 from supervisor.features.fleet.verdict.core.requirements import Need, Requirement
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import ServiceSpec
@@ -107,8 +108,7 @@ class Prover:
             if requirement.need not in UNTESTED_BY_LAST_RELEASE:
                 return self._evidence.now
             reason = f"the host's version of Stead cannot test that {requirement.statement}"
-            next_step = f"run stead sup upgrade on {host.name}"
-            return replace(self._doubt(requirement), reason=reason, next_step=next_step)
+            return replace(self._doubt(requirement), reason=reason, next_step=UPGRADE_ADVICE)
         return report.at if requirement.digest in report.passed else self._doubt(requirement)
 
     def _prove_placement(self, requirement: Requirement) -> Proof | Observation:
