@@ -125,7 +125,7 @@ def test_a_claim_or_a_tag_gives_neither_secrets_nor_permits(fleet, operators):
 
 def test_a_host_waits_for_a_declared_package(fleet):
     start(fleet)
-    apply(fleet, FILE + WORKER, "--wait", "0")
+    apply(fleet, FILE + WORKER, "--wait", "0", "--yes")
     host = launch(fleet, "web")
     fleet.wait(60)
     assert (host.serves(), get_state(host)) == (True, "Pending:Wait")

@@ -243,8 +243,9 @@ async def check_changed_role(host: Host, spec: ServiceSpec) -> None:
 
 async def check_new_balancers(host: Host, spec: ServiceSpec, current: ServiceSpec) -> None:
     """Raise SteadError if a service would leave its load balancers for one that does not exist."""
+    used = {(balancer.kind, balancer.name) for balancer in current.load_balancers}
     for balancer in spec.load_balancers:
-        if balancer.lists_all_targets and balancer not in current.load_balancers:
+        if balancer.lists_all_targets and (balancer.kind, balancer.name) not in used:
             try:
                 await host.clouds.get_balancer_provider(balancer).balancers.read_all(balancer)
             except NotFoundError as error:  # A rollout would wait for what is not found.
