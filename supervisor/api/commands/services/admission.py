@@ -43,6 +43,7 @@ from supervisor.model.lifecycle.order import check_no_cycle
 from supervisor.model.lifecycle.processes import ProcessSettings
 from supervisor.model.messages.service import LoadService
 from supervisor.model.spec import update_policy
+from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.spec import (
     DEFAULT_CHANNEL,
     DesiredState,
@@ -243,9 +244,13 @@ async def check_changed_role(host: Host, spec: ServiceSpec) -> None:
 
 async def check_new_balancers(host: Host, spec: ServiceSpec, current: ServiceSpec) -> None:
     """Raise SteadError if a service would leave its load balancers for one that does not exist."""
-    used = {(balancer.kind, balancer.name) for balancer in current.load_balancers}
+
+    def locate(balancer: LoadBalancer) -> tuple[str | None, ...]:
+        return balancer.kind, balancer.name, balancer.option("region"), balancer.option("role")
+
+    used = set(map(locate, current.load_balancers))
     for balancer in spec.load_balancers:
-        if balancer.lists_all_targets and (balancer.kind, balancer.name) not in used:
+        if balancer.lists_all_targets and locate(balancer) not in used:
             try:
                 await host.clouds.get_balancer_provider(balancer).balancers.read_all(balancer)
             except NotFoundError as error:  # A rollout would wait for what is not found.
