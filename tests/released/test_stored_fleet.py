@@ -95,7 +95,13 @@ def test_a_stored_fleet_starts_and_its_file_changes_nothing(file: Path, tmp_path
 
         run(roots["h1"], "apply", str(completed), code=ServiceError.exit_code)
 
-        assert matches(read_status(roots["h1"]), {"groups": STATUS["groups"], "undeclared": []})
+        expected = {"groups": STATUS["groups"], "undeclared": []}
+        until(
+            "the services have their first backups",
+            lambda: matches(read_status(roots["h1"]), expected),
+            interval_s=0.5,
+            details=lambda: read_status(roots["h1"]),
+        )
         assert read_all_starts() == expected_starts
 
 
