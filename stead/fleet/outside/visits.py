@@ -163,7 +163,7 @@ class Visits:
             response = request(address, url)
             if not response.error:
                 break
-        needs_both_ports = site.fingerprint and site.needs_http and not entrances.has_front
+        needs_both_ports = site.fingerprint and not entrances.has_front
         is_http_untried = needs_both_ports and not response.error
         if is_http_untried and (error := visitor.try_connection(address, entrances.http_port)):
             response = Response(error=f"port {entrances.http_port}: {error}")
@@ -192,7 +192,7 @@ class Visits:
         """Visit a host's sites and ports. The `fronted` domains work through other addresses."""
         entrances, results = self._entrances, dict[Requirement, Observation | None]()
         sites = self._list_sites(host)
-        web_ports = {entrances.http_port for site in sites if site.needs_http}
+        web_ports = {entrances.http_port} if sites else set()  # It redirects, if there is TLS.
         web_ports |= {entrances.https_port for site in sites if site.fingerprint}
         is_certain = not any(
             site.is_restricted or visitor.needs_proxy(site.domain) for site in sites

@@ -9,21 +9,17 @@ services of this host's roles, has both in its report.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from hart.metafiles import port_number
 from steadlib.errors import InputError
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.features.certificates.validity import find_certificate
 from supervisor.features.fleet.converger import Converger
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.data.keeper import DataKeeper
-from supervisor.features.fleet.verdict.core.requirements import list_domains
-from supervisor.features.fleet.verdict.site_checks import needs_http, read_certificates
 from supervisor.features.symptoms.core.incidents import HOST_PROBLEM_DELAY_S, IncidentKind, Symptom
 from supervisor.features.symptoms.port_watch import PortWatch, WebPort
 from supervisor.features.symptoms.symptom_watch import SymptomSource, build_join_symptom
@@ -59,9 +55,7 @@ class FleetSymptoms(SymptomSource):
         peers = (
             host.ring.members.get(bytes.fromhex(member_id)) for member_id in others[:PEERS_MAX]
         )
-        keys = [] if declaration.certificates == "none" else ["https-port"]
-        if others and self._needs_http(declaration, config):
-            keys.append("http-port")
+        keys = ("http-port",) if declaration.certificates == "none" else ("https-port", "http-port")
         ports = [
             WebPort(PROXY_GROUP, peer, port)
             for peer in peers
@@ -70,14 +64,6 @@ class FleetSymptoms(SymptomSource):
             if (port := port_number(str(config.get(key))))
         ]
         return await self._port_watch.check(ports, ids)
-
-    def _needs_http(self, declaration: Declaration, proxy_config: Mapping[str, Any]) -> bool:
-        certificates = read_certificates(self._host, PROXY_GROUP)
-        return any(
-            needs_http(find_certificate(certificates, domain), proxy_config)
-            for domains in list_domains(declaration, self._host.census).values()
-            for domain in domains
-        )
 
     def _list_data_problems(self) -> Iterator[Symptom]:
         """Yield the services of this host that lack their data, or a recent backup."""

@@ -250,13 +250,10 @@ def test_a_site_without_tls_may_be_at_a_hosts_second_address(internet, has_login
 @pytest.mark.parametrize(
     ("has_logins", "failure"), [(True, ("failed", "web2")), (False, ("failed",))]
 )
-def test_the_http_port_must_be_open_only_for_a_site_that_needs_it(internet, has_logins, failure):
+def test_the_http_port_must_be_open_for_its_redirect(internet, has_logins, failure):
     internet.serve(WEB1)
     internet.serve(WEB2, ["https"])
     assert internet.visit(has_logins=has_logins) == [failure]
-
-    sites = [replace(internet.entrances.sites[0], needs_http=False)]
-    assert internet.visit(has_logins=has_logins, sites=sites) == []
 
 
 def test_a_host_reports_the_addresses_that_dns_can_name():

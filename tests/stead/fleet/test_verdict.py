@@ -281,24 +281,12 @@ def read_entrances(fleet):
     return fleet.hosts[0].send_command("fleet checked status")["entrances"]
 
 
-@pytest.mark.parametrize(
-    ("authority", "proxy_settings", "needs_http"),
-    [
-        ("internal", "", False),
-        ("internal", "redirect-to-https = false", True),
-        ("letsencrypt", "", True),  # The CA connects to port 80 for each renewal.
-    ],
-)
-def test_port_80_is_required_only_if_the_file_needs_it(
-    fleet, authority, proxy_settings, needs_http
-):
-    text = FILE.replace('"none"', f'"{authority}"')
-    apply(fleet, f'{text}[config."web-server.default"]\n{proxy_settings}\n', "--yes")
+def test_port_80_is_required_although_no_authority_connects_to_it(fleet):
+    apply(fleet, FILE.replace('"none"', '"internal"'), "--yes")
     fleet.wait(20)
     fleet.closed_ports.add(("h2", 80))
 
-    assert [site["needs_http"] for site in read_entrances(fleet)["sites"]] == [needs_http]
-    read_status(fleet, 12 if needs_http else 0)
+    read_status(fleet, 12)
 
 
 def test_the_hosts_report_their_other_addresses(fleet):

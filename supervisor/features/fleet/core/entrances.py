@@ -17,7 +17,6 @@ class PublicSite(Struct, frozen=True, kw_only=True):
     path: str = "/"
     hosts: tuple[str, ...]
     fingerprint: str = ""  # The SHA-256 of its certificate, if it has one.
-    needs_http: bool = True  # Whether the port for plain HTTP must be open.
     checks_page: bool = True  # Whether status 400 or 5xx is a failure.
     is_complete: bool = True  # Whether all hosts that should serve it do so.
     is_restricted: bool = False  # Whether only some networks may visit it.

@@ -20,7 +20,7 @@ from supervisor.features.fleet.verdict.core.judgement import Verdict
 from supervisor.features.fleet.verdict.core.observations import Observation
 from supervisor.features.fleet.verdict.core.requirements import Need
 from supervisor.features.fleet.verdict.report_fact import read_report
-from supervisor.features.fleet.verdict.site_checks import needs_http, read_certificates
+from supervisor.features.fleet.verdict.site_checks import read_certificates
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP
@@ -89,7 +89,6 @@ def _describe_sites(
             path="/" if "/" in paths else paths[0],
             hosts=tuple(hosts),
             fingerprint=(certificate.fingerprint or "") if certificate is not None else "",
-            needs_http=needs_http(certificate, config),
             checks_page="/" in paths and settings.checks_home_page and not is_in_maintenance,
             is_restricted=settings.is_restricted,
         )

@@ -54,14 +54,6 @@ def read_certificates(host: Host, proxy_group: str) -> dict[str, CertificateRow]
     return {row.name: row for row in build_certificate_rows(host, proxy_group, names)}
 
 
-def needs_http(certificate: CertificateRow | None, proxy_config: Mapping[str, Any]) -> bool:
-    """Return whether a site is served over plain HTTP, or its CA connects there for a renewal."""
-    if certificate is None or proxy_config.get("redirect-to-https") is False:
-        return True
-    is_from_acme = not certificate.is_uploaded and certificate.authority != INTERNAL_CA
-    return is_from_acme and "*" not in certificate.name  # A wildcard is proven through DNS.
-
-
 class SiteChecks:
     def __init__(self, host: Host, declaration: Declaration, successes: Successes) -> None:
         self._host, self._declaration, self._successes = host, declaration, successes
