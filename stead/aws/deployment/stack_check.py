@@ -87,24 +87,30 @@ def _fetch_role(
         policies = account.read_pages(
             "autoscaling", "DescribePolicies", "ScalingPolicies", AutoScalingGroupName=group
         )
-    permissions = {}
-    if role.service_roles:
-        permissions = _read_iam(account, "GetRolePolicy", role, PolicyName=POLICY_NAME)
     return RoleResources(
         group=groups[0] if groups else None,
         policies=policies,
         instance_settings={key: item.settings for key, item in instances.items()},
-        has_iam_role=bool(_read_iam(account, "GetRole", role)),
-        permissions=json.dumps(permissions.get("PolicyDocument")),
+        has_iam_role=_has_iam_role(account, role),
+        permissions=_read_policy(account, role) if role.service_roles else "",
     )
 
 
-def _read_iam(account: Account, action: str, role: AwsRole, **request: str) -> dict[str, object]:
-    """Return the response, or {} if the IAM role or its policy does not exist."""
+def _has_iam_role(account: Account, role: AwsRole) -> bool:
     try:
-        return account.call("iam", action, RoleName=role.iam_role, **request)
+        account.call("iam", "GetRole", RoleName=role.iam_role)
     except NotFoundError:
-        return {}
+        return False
+    return True
+
+
+def _read_policy(account: Account, role: AwsRole) -> str:
+    """Return the text of the IAM role's policy, or "" if either does not exist."""
+    try:
+        reply = account.call("iam", "GetRolePolicy", RoleName=role.iam_role, PolicyName=POLICY_NAME)
+    except NotFoundError:
+        return ""
+    return json.dumps(reply["PolicyDocument"])
 
 
 def _report(subject: str, difference: Difference) -> Problem:
