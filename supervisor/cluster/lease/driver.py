@@ -15,6 +15,7 @@ writes) and determines each group's leader.
 - A working leader that releases its lease publishes that, so that its successor's hooks can require
   all of its data (see `get_handover_term`).
 - An upgrade or a crash of the supervisor keeps the leases and votes (see paused_leases.py).
+- The leader's service can leave a note for its successors (see core/note.py and note_files.py).
 - The holder process kills a service that outlives its lease (see enforcement.py).
 """
 
@@ -30,7 +31,7 @@ from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.cluster.lease import paused_leases
+from supervisor.cluster.lease import note_files, paused_leases
 from supervisor.cluster.lease.candidates import build_local_candidate, build_remote_candidate
 from supervisor.cluster.lease.core import documents, founding
 from supervisor.cluster.lease.core.eligibility import (
@@ -48,7 +49,10 @@ from supervisor.cluster.lease.core.lease import (
     LeaseOrders,
     Snapshot,
     find_missing_for_quorum,
+    find_tiebreaker,
+    keeps_notes,
 )
+from supervisor.cluster.lease.core.note import Note, find_newest
 from supervisor.cluster.lease.enforcement import Enforcement
 from supervisor.cluster.lease.local_elector import LocalElector
 from supervisor.gossip.messages import MemberId
@@ -91,6 +95,7 @@ class Leases(HostPart):
         self._leader_views: dict[ServiceGroup, LeaderView] = {}
         # The leases that this host keeps although it is at risk of termination.
         self._kept_at_risk: set[ServiceGroup] = set()
+        self._delivered_notes: dict[ServiceGroup, Note] = {}
         self._is_paused = False
         self._started_at = clock.now()
         self._enforcement = Enforcement(host, self.local_electors)
@@ -165,15 +170,29 @@ class Leases(HostPart):
         return [member.hex() for member in electorate.members] if electorate is not None else []
 
     def has_quorum(self, group: ServiceGroup) -> bool:
-        """Return whether a majority of the electors is known to be alive.
+        """Return whether a quorum of the electors is known to be alive.
 
         This lets a leader detect a network partition before its lease expires.
         """
         electorate = self.electorate(group)
-        return (
-            electorate is not None
-            and len(self.get_live_members().intersection(electorate.members)) >= electorate.majority
+        return electorate is not None and not self._find_missing(
+            group, electorate, self.get_live_members()
         )
+
+    def find_tiebreaker(self, group: ServiceGroup) -> MemberId | None:
+        """Return the one of two electors whose own vote is a quorum, if there is one."""
+        electorate = self.electorate(group)
+        if electorate is None:
+            return None
+        return find_tiebreaker(electorate, self.snapshots(electorate, group))
+
+    def keeps_notes(self, group: ServiceGroup) -> bool:
+        """Return whether all electors of a group can store the leader's note."""
+        electorate = self.electorate(group)
+        return electorate is not None and keeps_notes(self.snapshots(electorate, group).values())
+
+    def find_newest_note(self, group: ServiceGroup, electorate: Electorate) -> Note:
+        return find_newest(vote.note for vote in self.snapshots(electorate, group).values())
 
     def orders(self, group: ServiceGroup) -> LeaseOrders:
         return documents.read_orders(self.host.records.get(documents.orders_key(group)))
@@ -211,16 +230,22 @@ class Leases(HostPart):
             self.own_member_id
         }
 
-    def missing_electors(self, electorate: Electorate) -> list[MemberId]:
+    def missing_electors(self, group: ServiceGroup, electorate: Electorate) -> list[MemberId]:
         """Return the unreachable electors if there is no quorum, otherwise an empty list."""
-        return find_missing_for_quorum(electorate, self.host.ring.get_responsive_member_ids())
+        return self._find_missing(group, electorate, self.host.ring.get_responsive_member_ids())
+
+    def _find_missing(
+        self, group: ServiceGroup, electorate: Electorate, alive: frozenset[MemberId]
+    ) -> list[MemberId]:
+        missing = find_missing_for_quorum(electorate, alive)
+        return [] if missing and self.find_tiebreaker(group) in alive else missing
 
     def explain_no_leader(self, group: ServiceGroup) -> str:
         """Explain why a group with the leader topology has no leader."""
         electorate = self.electorate(group)
         if electorate is None:
             return f"no electorate is configured: stead lease electorate {group} HOST HOST HOST"
-        if missing := self.missing_electors(electorate):
+        if missing := self.missing_electors(group, electorate):
             names = ", ".join(self.get_member_name(member) for member in missing)
             verb = "is" if len(missing) == 1 else "are"
             return (
@@ -402,7 +427,29 @@ class Leases(HostPart):
         elector.lease.adopt_electorate(electorate, now)
         self._advance_lease(elector, electorate, now)
         self._record_held_token(elector, now)
-        return elector.lease.state.phase not in ("idle", "hold")
+        awaits_note = self._exchange_note(elector, now)
+        return awaits_note or elector.lease.state.phase not in ("idle", "hold")
+
+    def _exchange_note(self, elector: LocalElector, now: float) -> bool:
+        """Pass a leader's notes to and from its service, and return whether one may come soon."""
+        group, service = elector.group, self._find_service(elector.group)
+        if elector.held_token is None or service is None:
+            return False
+        var_dir = self.host.root.service(service.name) / "var"
+        # Unless the service is told of the note, it does not keep it true.
+        text: str | None = ""
+        if self.keeps_notes(group):
+            text = note_files.read_request(var_dir, elector.held_token)
+        if text is not None:
+            write = partial(Lease.write_note, text=text, now=now, written_at=int(clock.wall()))
+            if elector.vote(write, self._save_leases):
+                self._sync.publish()
+        snapshots = self.snapshots(elector.lease.electorate, group)
+        note = elector.lease.get_recorded_note(now, snapshots)
+        if note is not None and note != self._delivered_notes.get(group):
+            note_files.write_recorded(var_dir, note)
+            self._delivered_notes[group] = note
+        return service.reconfiguration.is_hook_running
 
     def _advance_lease(self, elector: LocalElector, electorate: Electorate, now: float) -> None:
         """Run the state machine once, then save and publish this host's vote if it changed."""

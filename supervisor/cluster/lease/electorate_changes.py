@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.lease.core import documents
 from supervisor.cluster.lease.core.elector_replacement import choose_next_electors
@@ -46,6 +47,8 @@ async def write_electorate(
     value stays, as does `is_recovering`.
     """
     host, previous = leases.host, leases.electorate(group)
+    if previous is not None and set(members) != set(previous.members) and not first_token:
+        _require_tiebreak(leases, group)
     lease_s = next_lease_s(previous, PRESETS[host.settings.ring.preset].lease_s)
     previous = previous or Electorate(0, ())
     body = documents.encode_electorate(
@@ -58,6 +61,18 @@ async def write_electorate(
     key, version = documents.electorate_key(group), read_version(host, group)
     revision = version + UNSEEN_VERSIONS_MAX if first_token else None
     await host.ring.put(key, body, expect=version, revision=revision, requested=is_requested)
+
+
+def _require_tiebreak(leases: Leases, group: ServiceGroup) -> None:
+    """Refuse to change an electorate in which another host can lead without this one's vote."""
+    tiebreaker = leases.find_tiebreaker(group)
+    if tiebreaker is not None and tiebreaker != leases.own_member_id:
+        name = leases.get_member_name(tiebreaker)
+        raise ConflictError(
+            f"electorate of {group}",
+            f"has two members, so only its last leader, {name}, can change it",
+            next=f"run the command on {name}; if that host is lost: stead lease recover {group}",
+        )
 
 
 def explain_absence(host: HostResources, member: MemberId) -> str:

@@ -1,20 +1,27 @@
-"""Hold this host's state as an elector of one group, and keep its promise on disk."""
+"""Hold this host's state as an elector of one group, and keep what it must remember on disk."""
 
 from __future__ import annotations
 
 import os
 import struct
+import zlib
 from collections.abc import Callable
 from copy import copy
 from pathlib import Path
 from random import Random
 from typing import Final
 
-from steadlib.errors import InputError, SteadError, StorageError
+from msgspec import Struct
+from msgspec.structs import replace
+
+from steadlib.errors import FormatError, InputError, SteadError, StorageError
 from steadlib.files import is_out_of_space, make_dirs, read_optional, write_atomic
-from steadlib.wire import decode
+from steadlib.limits import KIB
+from steadlib.messages import from_plain, to_plain
+from steadlib.wire import decode, encode
 from supervisor.base import clock
 from supervisor.cluster.lease.core.lease import Electorate, Lease, PausedLease, Snapshot
+from supervisor.cluster.lease.core.note import Note
 from supervisor.gossip.messages import MemberId
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -22,6 +29,16 @@ PROMISE_MAX: Final = 64  # The maximum size of a promise file in bytes. It holds
 # A promise is msgpack's widest integer, so that it covers any previous one when written in place.
 PROMISE_FORMAT: Final = struct.Struct(">BQ")
 UINT64_MARKER: Final = 0xCF
+# A memory is padded to one block for the same reason. It starts with its length and checksum.
+MEMORY_SIZE: Final = 4 * KIB
+MEMORY_HEADER: Final = struct.Struct(">II")
+
+
+class Memory(Struct, frozen=True):
+    """What an elector stores besides its promise. It changes far less often."""
+
+    tiebreak: int = 0
+    note: Note = Note()
 
 
 class LocalElector:
@@ -42,7 +59,9 @@ class LocalElector:
         self.path = directory / str(group)
         self.voting_error = ""  # The reason why this host cannot vote, if any.
         self.abstains = False
-        saved = self._read_promise()
+        self._memory_path = directory / "memories" / str(group)
+        saved, self._memory = self._read_promise(), self._read_memory()
+        memory = self._memory or Memory()
         self.lease = Lease(
             me,
             electorate,
@@ -50,6 +69,8 @@ class LocalElector:
             now=clock.now() if saved is None else started_at,
             rng=Random(me),  # noqa: S311  It is used only for jitter.
             fresh=saved is None,
+            tiebreak=memory.tiebreak,
+            note=memory.note,
         )
         self.published: Snapshot | None = None
         self.held_token: int | None = None  # The token of the lease that this host holds.
@@ -67,19 +88,31 @@ class LocalElector:
         except InputError:
             value = None
         if type(value) is not int or value < 0:
-            self.voting_error = (
-                f"cannot read {self.path}, so this host no longer votes; next: "
-                "replace this host with stead lease electorate"
-            )
-            self.abstains = True
+            self._abstain(self.path)
             return 0
         return value
+
+    def _read_memory(self) -> Memory | None:
+        try:
+            return read_memory(self._memory_path)
+        except InputError:
+            self._abstain(self._memory_path)
+            return None
+
+    def _abstain(self, unreadable: Path) -> None:
+        self.voting_error = (
+            f"cannot read {unreadable}, so this host no longer votes; next: "
+            "replace this host with stead lease electorate"
+        )
+        self.abstains = True
 
     def resume(self, paused: PausedLease) -> bool:
         """Continue with a previous supervisor's state, unless the host has promised more since."""
         if self.lease.state.promised != paused.state.promised:
             return False
+        note = self.lease.note
         self.lease.resume(paused)
+        self.lease.state = replace(paused.state, note=note)
         self.published, self.held_token = paused.state, self.lease.get_held_token(clock.now())
         return True
 
@@ -96,7 +129,7 @@ class LocalElector:
             raise
         if self.lease.state == self.published:
             return False
-        if not (self._save_promise() and save_leases()):
+        if not (self._save_vote() and save_leases()):
             self.lease = previous  # A vote that is not on disk must not count, even locally.
             return False
         self.published = self.lease.state
@@ -107,13 +140,16 @@ class LocalElector:
         previous, self.held_token = self.held_token, self.lease.get_held_token(now)
         return previous != self.held_token
 
-    def _save_promise(self) -> bool:
-        """Write the promise to disk and return whether the snapshot may be published."""
+    def _save_vote(self) -> bool:
+        """Write what has changed to disk, and return whether the snapshot may be published."""
         promised = self.lease.state.promised
-        if self.published is not None and self.published.promised == promised:
-            return True
+        memory = Memory(self.lease.state.tiebreak, self.lease.note)
         try:
-            write_promise(self.path, promised)
+            if self.published is None or self.published.promised != promised:
+                write_promise(self.path, promised)
+            if memory != self._memory:
+                write_memory(self._memory_path, memory)
+                self._memory = memory
         except (SteadError, OSError) as error:
             self.voting_error = f"this host cannot vote: {error}"
             return False
@@ -122,8 +158,28 @@ class LocalElector:
 
 
 def write_promise(path: Path, promised: int) -> None:
-    """Save a promise durably. That needs no free space, so a host with a full disk still votes."""
-    data = PROMISE_FORMAT.pack(UINT64_MARKER, promised)
+    _overwrite(path, PROMISE_FORMAT.pack(UINT64_MARKER, promised))
+
+
+def write_memory(path: Path, memory: Memory) -> None:
+    body = encode(to_plain(memory))
+    data = MEMORY_HEADER.pack(len(body), zlib.crc32(body)) + body
+    _overwrite(path, data.ljust(MEMORY_SIZE, b"\0"))
+
+
+def read_memory(path: Path) -> Memory | None:
+    """Return the stored memory or None, or raise InputError if the file is damaged."""
+    if (data := read_optional(path, limit=MEMORY_SIZE)) is None:
+        return None
+    size, checksum = MEMORY_HEADER.unpack_from(data.ljust(MEMORY_SIZE, b"\0"))
+    body = data[MEMORY_HEADER.size :][:size]
+    if zlib.crc32(body) != checksum:
+        raise FormatError(str(path), "is damaged")
+    return from_plain(decode(body, thing=str(path)), Memory, thing=str(path))
+
+
+def _overwrite(path: Path, data: bytes) -> None:
+    """Save a file durably. That needs no free space, so a host with a full disk still votes."""
     try:
         make_dirs(path.parent, mode=0o700)
         write_atomic(path, data, mode=0o600)
@@ -132,5 +188,5 @@ def write_promise(path: Path, promised: int) -> None:
         if not (isinstance(cause, OSError) and is_out_of_space(cause) and path.exists()):
             raise
         with path.open("r+b", buffering=0) as file:
-            file.write(data)  # A write within one sector is atomic.
+            file.write(data)  # A promise fits into one sector, so its write is atomic.
             os.fsync(file.fileno())

@@ -41,7 +41,7 @@ def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
 def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
     """Return the plan, or None unless most of the group's electors do not respond."""
     host, electorate = leases.host, leases.electorate(group)
-    if electorate is None or not (lost := tuple(leases.missing_electors(electorate))):
+    if electorate is None or not (lost := tuple(leases.missing_electors(group, electorate))):
         return None
     reachable = host.ring.get_responsive_member_ids()
     members = [member for member in list_group_hosts(leases, group) if member in reachable]

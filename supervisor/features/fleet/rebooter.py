@@ -129,6 +129,7 @@ class Rebooter(SymptomSource):
             for group, elector in host.leases.local_electors.items()
             if is_vote_needed(elector.lease.electorate, host.leases.own_member_id)
             and host.leases.leader(group) is not None
+            and host.leases.find_tiebreaker(group) is None
         ]
         if single and not declaration.reboots.includes_single_instances:
             advice = "run stead host reboot, or set reboot-single-instances"

@@ -37,6 +37,8 @@ LEADER_TERM: Final = "LEADER_TERM"  # The environment variable that holds the le
 RECOVERY_TERM: Final = "GROUP_RECOVERY_TERM"
 # The variable that tells hooks that the leader of a term has not failed, but is handing over.
 HANDOVER_TERM: Final = "GROUP_HANDOVER_TERM"
+# The variable that tells a leader's hooks that the electors store its note.
+GROUP_KEEPS_NOTE: Final = "GROUP_KEEPS_NOTE"
 GROUP_FOUNDER: Final = "GROUP_FOUNDER"  # The variable that lets a leader create the group's data.
 GROUP_HAS_SERVED: Final = "GROUP_HAS_SERVED"  # The variable that says whether a cluster exists.
 

@@ -20,6 +20,7 @@ from supervisor.model.template_rendering.release import hook_environment
 from supervisor.model.template_rendering.templates import (
     GROUP_FOUNDER,
     GROUP_HAS_SERVED,
+    GROUP_KEEPS_NOTE,
     HANDOVER_TERM,
     LEADER_TERM,
     RECOVERY_TERM,
@@ -191,6 +192,8 @@ class ServiceHooks(ServicePart):
         env = {LEADER_TERM: str(token)} if token is not None else {}
         if spec.topology is Topology.LEADER:
             env[GROUP_FOUNDER] = "yes" if leases.is_founder(spec.service_group) else "no"
+            if token is not None and leases.keeps_notes(spec.service_group):
+                env[GROUP_KEEPS_NOTE] = "yes"
             if recovery_term := leases.get_recovery_term(spec.service_group):
                 env[RECOVERY_TERM] = str(recovery_term)
             if handover_term := leases.get_handover_term(spec.service_group):

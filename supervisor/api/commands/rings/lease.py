@@ -82,7 +82,7 @@ def describe_election(host: Host, group: ServiceGroup) -> Election:
     snapshots = leases.snapshots(electorate, group)  # The voting state of each elector.
     reachable = host.ring.get_responsive_member_ids()
     leader = host.leases.leader(group)
-    missing = leases.missing_electors(electorate)
+    missing = leases.missing_electors(group, electorate)
     electors = []
     for member in electorate.members:
         snapshot = snapshots.get(member)

@@ -29,8 +29,10 @@ from steadlib.limits import (
     RING_GENERATION_MAX,
     RING_NOTE_MAX,
 )
+from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
 from supervisor.cluster.lease.core.lease import NO_MEMBER, Electorate, LeaseOrders, Phase, Snapshot
+from supervisor.cluster.lease.core.note import NOTE_MAX, Note
 from supervisor.gossip.messages import MemberId, Record
 from supervisor.gossip.records.records import content_hash
 from supervisor.model.spec.spec import ServiceGroup
@@ -72,6 +74,8 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
             **({"empty": True} if snapshot.is_empty else {}),
             **({"last": True} if snapshot.is_last_resort else {}),
             **({"handed_over": snapshot.handed_over} if snapshot.handed_over else {}),
+            **({"tiebreak": snapshot.tiebreak} if snapshot.tiebreak else {}),
+            **({"note": to_plain(snapshot.note)} if snapshot.note is not None else {}),
         }
     )
 
@@ -119,7 +123,16 @@ def _parse_snapshot(value: object, subject: str) -> Snapshot:
         is_empty=value.get("empty") is True,
         is_last_resort=value.get("last") is True,
         handed_over=value["handed_over"] if _is_valid_number(value.get("handed_over")) else 0,
+        tiebreak=value["tiebreak"] if _is_valid_number(value.get("tiebreak")) else 0,
+        note=_parse_note(value["note"], subject) if "note" in value else None,
     )
+
+
+def _parse_note(value: object, subject: str) -> Note:
+    note = from_plain(value, Note, thing=subject)
+    if len(note.text.encode()) > NOTE_MAX or not _is_valid_number(note.sequence):
+        raise FormatError(subject, "is not a valid lease snapshot: its note exceeds a limit")
+    return note
 
 
 def _is_valid_number(value: object) -> bool:

@@ -10,8 +10,8 @@ be waiting for a leader.
 
 If the leader's host is at risk of termination, the lease moves only to an elector that can lead
 immediately, because a leader at risk is better than none. That elector must be reachable, must not
-be at risk itself, must have voted for the current lease, and must have a ready service. A lease
-that is pinned to this host does not move.
+be at risk itself, must have voted for the current lease, must have a ready service, and must not
+be excluded by the leader's note. A lease that is pinned to this host does not move.
 
 A host is *impaired* if its service keeps failing or its disk is full. It comes last in elections,
 and as the leader, it hands over as soon as an elector that is not impaired can lead.
@@ -24,6 +24,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from supervisor.cluster.lease.core.lease import Electorate, LeaseOrders, Snapshot
+from supervisor.cluster.lease.core.note import find_newest
 from supervisor.gossip.messages import MemberId
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 
@@ -110,6 +111,7 @@ def find_successors(
         for member, snapshot in snapshots.items()
         if snapshot.accepted and snapshot.holder == leader
     ]
+    note = find_newest(snapshot.note for snapshot in snapshots.values())
     candidates = [
         elector
         for elector in electorate.members
@@ -117,6 +119,7 @@ def find_successors(
         and elector not in at_risk
         and elector in eligible
         and elector in voters
+        and note.permits(elector)
     ]
     return candidates if orders.pinned != leader else []
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from supervisor.cluster.lease.core.lease import Electorate, Phase, Snapshot
+from supervisor.cluster.lease.core.lease import Electorate, Phase, Snapshot, count_needed_votes
 from supervisor.gossip.messages import MemberId
 
 
@@ -27,7 +27,7 @@ def find_lease_holder(
             for voter, vote in snapshots.items()
             if voter in electorate.members
         )
-        if votes >= electorate.majority:
+        if votes >= count_needed_votes(electorate, claim):
             return member, claim.token
     return None
 

@@ -34,6 +34,10 @@ harm.
 - An electorate changes by one member at a time, and only after a majority has adopted the previous
   electorate. Majorities of successive electorates therefore overlap. An acceptor keeps what it has
   promised and accepted when it adopts a new electorate. recovery.py describes the one exception.
+- Of two electors, the one that last held the lease is the *tiebreaker*, whose own vote is a quorum.
+  It stops being that, on disk, before it accepts the other's lease, so there is at most one. Only
+  the tiebreaker may change such an electorate, because no other host can know that it still votes.
+- The snapshots also carry the leader's note (see note.py).
 
 The algorithm guarantees that each token has at most one holder. It does not guarantee that only one
 process believes it holds the lease, so any resource that the leader writes to must check the token.
@@ -41,7 +45,7 @@ process believes it holds the lease, so any resource that the leader writes to m
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from math import inf
 from random import Random
@@ -51,6 +55,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from steadlib.limits import LEASE_S
+from supervisor.cluster.lease.core.note import Note, find_newest
 from supervisor.gossip.messages import MemberId
 
 # The tolerated difference between two hosts' clock rates. Quartz drifts by 0.0001, and heavily
@@ -111,6 +116,8 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     is_last_resort: bool = False  # Whether it leads only if no other elector does.
     # The token that it has released while its service worked, until a later leader has served.
     handed_over: int = 0
+    tiebreak: int = 0  # The revision of the electorate in which it is the tiebreaker, or 0.
+    note: Note | None = None  # None if the elector's version of Stead keeps no notes.
 
 
 class Electorate(Struct, frozen=True):
@@ -189,8 +196,8 @@ class Lease:
     """One elector's state for one lease. Times are seconds on the local monotonic clock.
 
     Call `update` after every change, at `renew_at`, and every second. Afterwards, write
-    `state.promised` to disk, then publish `state`, and only then act on the result of
-    `get_held_token`.
+    the state's `promised`, `tiebreak` and `note` to disk, then publish `state`, and only then act
+    on the result of `get_held_token`.
     """
 
     def __init__(
@@ -202,15 +209,22 @@ class Lease:
         now: float,
         rng: Random,
         fresh: bool = False,
+        tiebreak: int = 0,
+        note: Note | None = None,
     ) -> None:
-        """Restore an elector from `promised`, the last round written to disk.
+        """Restore an elector from what it has written to disk: `promised`, `tiebreak` and `note`.
 
         `fresh` means that the elector has never voted, so it cannot have forgotten a lease.
         """
         self.me = me
         self.electorate = electorate
         self.random_source = rng  # The source of jitter.
-        self.state = Snapshot(electorate=electorate.revision, promised=promised)
+        self.state = Snapshot(
+            electorate=electorate.revision,
+            promised=promised,
+            tiebreak=tiebreak,
+            note=note or Note(),
+        )
         # After a restart, do not vote until any lease accepted before it must have expired.
         self.abstain_until = now if fresh else now + electorate.acceptor_duration_s
         self.accepted_until = 0.0  # When the lease accepted as an acceptor expires.
@@ -244,6 +258,28 @@ class Lease:
         The lease can expire at any time, so call this again after every wait.
         """
         return self.state.token if self._is_holding and now < self.held_until else None
+
+    def get_recorded_note(self, now: float, snapshots: Mapping[MemberId, Snapshot]) -> Note | None:
+        """Return this leader's newest note if it is recorded, and otherwise None."""
+        token, note = self.get_held_token(now), self.note
+        if token != note.token:
+            return None
+        votes = {**snapshots, self.me: self.state}
+        copies = sum(
+            vote.note == note and vote.holder_token == token and self._has_same_electorate(vote)
+            for member, vote in votes.items()
+            if member in self.electorate.members
+        )
+        return note if copies >= self._quorum else None
+
+    @property
+    def note(self) -> Note:
+        return self.state.note or Note()
+
+    @property
+    def _quorum(self) -> int:
+        """The number of votes that this member needs."""
+        return count_needed_votes(self.electorate, self.state)
 
     @property
     def _is_holding(self) -> bool:
@@ -289,6 +325,11 @@ class Lease:
         """Record that the service of this or another member has served with a token."""
         self.served_token = max(self.served_token, token)
 
+    def write_note(self, text: str, now: float, written_at: int) -> None:
+        """Replace the note, unless this member does not lead."""
+        if self.get_held_token(now) == self.note.token:
+            self.state = replace(self.state, note=self.note.rewrite(text, written_at))
+
     def renew(self, now: float, snapshots: Mapping[MemberId, Snapshot]) -> None:
         """Begin to renew a held lease ahead of time."""
         if self.get_held_token(now) and not self._is_requesting:
@@ -328,6 +369,7 @@ class Lease:
             suits=suitability,
             is_empty=is_empty,
             is_last_resort=is_last_resort or now < self.failed_at + FAILURE_MEMORY_S,
+            note=find_newest([self.note, *(snapshot.note for snapshot in snapshots.values())]),
         )
         if is_empty or self.served_token > self.state.handed_over:
             self.state = replace(self.state, handed_over=0)  # It has nothing more to pass on.
@@ -359,6 +401,7 @@ class Lease:
             for member, snapshot in snapshots.items()
             if max(snapshot.round, snapshot.promised, snapshot.accepted, snapshot.token)
             <= max_round
+            and (snapshot.note is None or snapshot.note.token <= max_round)
         }
 
     def _record_ineligibility(self, now: float, reason: str, *, release_now: bool) -> None:
@@ -448,7 +491,10 @@ class Lease:
                 accepted=proposal.round,
                 holder=member,
                 holder_token=proposal.token,
+                tiebreak=self.state.tiebreak if member == self.me else 0,
             )
+            if proposal.note is None:  # That leader will not keep the note true.
+                self.state = replace(self.state, note=max(self.note, Note(proposal.token)))
 
     # The proposer role
 
@@ -516,7 +562,7 @@ class Lease:
                 # A lost holder does not renew its lease, so a pause would only prolong the outage.
                 self.next_request_at = now
             return
-        if len(alive & set(self.electorate.members)) < self.electorate.majority:
+        if len(alive & set(self.electorate.members)) < self._quorum:
             self.status_reason = "no quorum"
             self.next_request_at = now + self.random_source.uniform(1.0, round_timeout_s)
             return
@@ -541,10 +587,11 @@ class Lease:
 
         last_token = max(vote.token for vote in votes.values())
 
-        def priority(member: MemberId) -> tuple[bool, bool, bool, bool, int, MemberId]:
+        def priority(member: MemberId) -> tuple[bool, bool, bool, bool, bool, int, MemberId]:
             vote = self.state if member == self.me else votes.get(member)
             return (
                 vote is not None and vote.phase in (Phase.PREPARE, Phase.PROPOSE),
+                self.note.permits(member) or member == orders.preferred_successor,
                 member not in self.at_risk,
                 member == orders.preferred_successor,
                 vote is None or not vote.is_last_resort,
@@ -587,12 +634,15 @@ class Lease:
         ]
         if any(vote.accepted and vote.holder != self.me for vote in promises):
             self._abandon_round("another member holds the lease", now)
-        elif len(promises) >= self.electorate.majority:
+        elif len(promises) >= self._quorum:
             # The timer must start before the accept request is published.
             self.round_started_at = now
             self.state = replace(
                 own_snapshot, phase=Phase.PROPOSE, token=own_snapshot.token or own_snapshot.round
             )
+            if not own_snapshot.token:
+                note = self.note.inherit(self.state.token, first_token=self.electorate.first_token)
+                self.state = replace(self.state, note=note)
         elif any(vote.promised > own_snapshot.round for vote in votes.values()):
             self._abandon_round("another member requested the lease in a later round", now)
 
@@ -607,9 +657,11 @@ class Lease:
             and self._has_same_electorate(vote)
         ]
         expires_at = self.round_started_at + self.electorate.holder_duration_s
-        if len(acceptances) >= self.electorate.majority and now < expires_at:
+        if len(acceptances) >= self._quorum and now < expires_at:
             self.held_until = expires_at
             self.state = replace(own_snapshot, phase=Phase.HOLD)
+            if len(self.electorate.members) == len(acceptances) == 2 and keeps_notes(acceptances):
+                self.state = replace(self.state, tiebreak=self.electorate.revision)
             self.status_reason = f"this host holds token {own_snapshot.token}"
 
     def _has_same_electorate(self, snapshot: Snapshot) -> bool:
@@ -627,6 +679,27 @@ class Lease:
         self.next_request_at = now + self.random_source.uniform(
             0.5, 0.5 + self._fraction_to_s(JITTER_FRACTION)
         )
+
+
+def keeps_notes(snapshots: Iterable[Snapshot]) -> bool:
+    """Return whether none of these electors runs a version that lacks notes and tiebreakers."""
+    return all(snapshot.note is not None for snapshot in snapshots)
+
+
+def count_needed_votes(electorate: Electorate, proposer: Snapshot) -> int:
+    return 1 if proposer.tiebreak == electorate.revision != 0 else electorate.majority
+
+
+def find_tiebreaker(
+    electorate: Electorate, snapshots: Mapping[MemberId, Snapshot]
+) -> MemberId | None:
+    """Return the tiebreaker of two electors. An outdated snapshot can name a former one."""
+    claims = [
+        (snapshot.promised, member)
+        for member, snapshot in snapshots.items()
+        if count_needed_votes(electorate, snapshot) < electorate.majority
+    ]
+    return max(claims)[1] if claims else None
 
 
 def is_proposed(member: MemberId, snapshot: Snapshot, alive: frozenset[MemberId]) -> bool:
@@ -659,13 +732,18 @@ def find_lagging_electors(
     """Return the electors that have not adopted this revision of the electorate.
 
     Return an empty list once a majority has adopted it. Until then, the electorate must not change
-    again.
+    again. An elector must also have the newest note, so that every majority keeps a copy.
     """
-    lagging = [
-        member
-        for member in electorate.members
-        if member not in snapshots or snapshots[member].electorate != electorate.revision
-    ]
+    newest = find_newest(snapshot.note for snapshot in snapshots.values())
+
+    def has_adopted(snapshot: Snapshot | None) -> bool:
+        if snapshot is None or snapshot.electorate != electorate.revision:
+            return False
+        return snapshot.note in (None, newest)
+
+    lagging = [member for member in electorate.members if not has_adopted(snapshots.get(member))]
+    if find_tiebreaker(electorate, snapshots) not in (None, *lagging):
+        return []
     return lagging if len(electorate.members) - len(lagging) < electorate.majority else []
 
 

@@ -95,7 +95,7 @@ def list_missing_leaders(view: FleetView) -> list[MissingLeader]:
         if not (needs_leader and spec.should_run and view.has_hosts(str(group))):
             continue
         electorate = leases.electorate(group)
-        lost = leases.missing_electors(electorate) if electorate is not None else []
+        lost = leases.missing_electors(group, electorate) if electorate is not None else []
         if lost or leases.leader(group) is None:
             missing.append(
                 MissingLeader(
