@@ -112,7 +112,7 @@ def electorate(group: str, hosts: tuple[str, ...], root: str | None, as_json: bo
 @wait_option
 @json_option
 def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_json: bool) -> None:
-    """Replace the unreachable majority of GROUP's electors with its remaining members.
+    """Let GROUP's remaining members continue without its unreachable electors.
 
     Make sure first that those hosts are off. If they are only cut off, they keep their own leader.
     No data is deleted, but writes that no remaining member has are missing afterwards.
@@ -123,16 +123,15 @@ def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_js
         say(f"lost electors: {lost}")
         say(f"new electors: {', '.join(reply.electors)}")
         warn(f"if {lost} are only cut off, {reply.election.group} gets two leaders")
-        warn(
-            "writes that no remaining member has will be missing; if an archived log has them "
-            "(stead backup --list), restore its last moment before the loss with stead restore --at"
-        )
+        for line in reply.known_loss:
+            say(line)
+        warn("writes that neither a remaining member nor an archived log has will be missing")
         if not yes and not (sys.stdin.isatty() and questions.confirm("are these hosts off?")):
             advice = "make sure that those hosts are off, and run the command again with --yes"
             raise ConflictError("the recovery", "was not confirmed", next=advice)
         reply = send(root, RecoverElection(group=group, lost=reply.lost, wait_s=wait_s))
     else:
-        say(f"{reply.election.group} has a quorum, so there is nothing to recover")
+        say(f"{reply.election.group} does not wait for a lost host, so there is nothing to recover")
     show_election(reply.election, as_json=as_json)
 
 

@@ -464,7 +464,7 @@ class Leases(HostPart):
         handover_reason = self._find_handover_reason(group, electorate, at_risk, impairment)
         if self.token(group) and (impairment or is_failed(candidate)):
             elector.lease.note_failure(now)
-        elector.lease.note_serving_leader(self._find_serving_token(group))
+        elector.lease.note_serving_leader(self.find_serving_token(group))
         is_giving_up = service is not None and service.handover.is_giving_up
         update = partial(
             Lease.update,
@@ -485,7 +485,7 @@ class Leases(HostPart):
         if elector.vote(update, self._save_leases):
             self._sync.publish()
 
-    def _find_serving_token(self, group: ServiceGroup) -> int:
+    def find_serving_token(self, group: ServiceGroup) -> int:
         """Return the leader's token if its service has taken over, or 0."""
         leader, token = self.census.leader(group), self.census.lease_token(group)
         if leader is None or token is None or not leader.serving:

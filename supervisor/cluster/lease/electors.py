@@ -151,4 +151,4 @@ class Electors(HostPart):
         await ring.recheck_missing_hosts(waits_for_launching=True)
         if not ring.missing_instances_reason and plan == plan_recovery(leases, group):
             self._next_query_at = 0.0
-            await recover(leases, group, plan, is_requested=False, is_data_lost=not volume_count)
+            await recover(leases, group, plan, is_requested=False)

@@ -39,11 +39,18 @@ def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
 
 
 def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
-    """Return the plan, or None unless most of the group's electors do not respond."""
+    """Return the plan, or None unless the group has no serving leader for lack of some electors.
+
+    They are either a majority, or have data without which no other member agrees to lead.
+    """
     host, electorate = leases.host, leases.electorate(group)
-    if electorate is None or not (lost := tuple(leases.missing_electors(group, electorate))):
+    if electorate is None:
         return None
     reachable = host.ring.get_responsive_member_ids()
+    lost = tuple(member for member in electorate.members if member not in reachable)
+    has_quorum = not leases.missing_electors(group, electorate)
+    if not lost or (has_quorum and leases.find_serving_token(group)):
+        return None
     members = [member for member in list_group_hosts(leases, group) if member in reachable]
     members.sort(key=lambda member: is_leaving(host.records, member))
     return RecoveryPlan(
@@ -52,6 +59,23 @@ def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
         electors=recovery.choose_electors(electorate, reachable, members) if members else (),
         host_count=len(members),
     )
+
+
+def describe_loss(leases: Leases, group: ServiceGroup, plan: RecoveryPlan) -> list[str]:
+    """Say for each remaining member what the leader's last note tells about its data."""
+    note = leases.find_newest_note(group, plan.electorate)
+    if not note.text:
+        return []
+    reachable = leases.host.ring.get_responsive_member_ids()
+    lines = []
+    for member in filter(reachable.__contains__, list_group_hosts(leases, group)):
+        name = leases.get_member_name(member)
+        if note.permits(member):
+            lines.append(f"{name} was following the leader until it lost contact")
+        else:
+            since = clock.format_timestamp(note.written_at)
+            lines.append(f"{name} has not been following the leader since {since} or earlier")
+    return lines
 
 
 def measure_wait_s(leases: Leases, plan: RecoveryPlan) -> float:
@@ -79,13 +103,9 @@ def is_automatic_writer(leases: Leases, group: ServiceGroup, plan: RecoveryPlan)
 
 
 async def recover(
-    leases: Leases,
-    group: ServiceGroup,
-    plan: RecoveryPlan,
-    *,
-    is_requested: bool,
-    is_data_lost: bool = True,
+    leases: Leases, group: ServiceGroup, plan: RecoveryPlan, *, is_requested: bool
 ) -> None:
+    """Write the new electorate. Only an operator's request permits a loss of data."""
     host, rounds = leases.host, [plan.electorate.first_token]
     for member in (*plan.electorate.members, *plan.electors):
         fact = read_host_fact(host.records, member, documents.fact_name(group))
@@ -97,7 +117,7 @@ async def recover(
         plan.electors,
         size=plan.electorate.full_size,
         first_token=recovery.choose_first_token(rounds, clock.wall()),
-        is_recovering=is_data_lost,
+        is_recovering=is_requested,
         is_requested=is_requested,
     )
     lost, electors = (

@@ -66,6 +66,7 @@ class RecoveredElection(Struct, kw_only=True):
     lost: list[str]
     electors: list[str]
     election: Election
+    known_loss: list[str] = []  # What is known about the data of the remaining members.
 
 
 class RecoverElection(GroupRequest[RecoveredElection], tag="lease recover", kw_only=True):

@@ -33,7 +33,7 @@ from supervisor.cluster.lease.core.lease import (
     find_lagging_electors,
 )
 from supervisor.cluster.lease.electorate_changes import write_electorate
-from supervisor.cluster.lease.recovery import RecoveryPlan, measure_wait_s, plan_recovery, recover
+from supervisor.cluster.lease.recovery import RecoveryPlan, describe_loss, measure_wait_s, plan_recovery, recover
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.lifecycle.events import ServiceHealth
@@ -198,7 +198,10 @@ async def recover_election(
     )
     if request.lost is None:
         return RecoveredElection(
-            lost=lost, electors=electors, election=describe_election(host, group)
+            lost=lost,
+            electors=electors,
+            election=describe_election(host, group),
+            known_loss=describe_loss(leases, group, plan),
         )
     if remaining_s := measure_wait_s(leases, plan):
         say(f"waiting {remaining_s:.0f} s until the last lease has expired")
@@ -215,7 +218,7 @@ async def recover_election(
 
 
 async def await_recovery_plan(host: Host, group: ServiceGroup) -> RecoveryPlan | None:
-    """Return the plan, or None once a majority has renewed the lease.
+    """Return the plan, or None once a quorum has renewed the lease of a leader that serves.
 
     Hosts that have just failed still count as reachable, so only a renewal proves a quorum.
     """
@@ -223,7 +226,8 @@ async def await_recovery_plan(host: Host, group: ServiceGroup) -> RecoveryPlan |
 
     def is_decided() -> bool:
         is_renewed = leases.get_renewal(group) not in (None, renewal)
-        return is_renewed or plan_recovery(leases, group) is not None
+        electorate = leases.electorate(group)
+        return is_renewed or bool(electorate and leases.missing_electors(group, electorate))
 
     if not await host.changed.wait_until(is_decided, 2 * get_lease_duration_s(host, group)):
         cause = f"reaches a majority of its electors, but has {leases.explain_no_leader(group)}"

@@ -7,8 +7,8 @@ majority of the former electors can meet again, which one of two sources must vo
   only while it reaches all other hosts that could.
 - An operator confirms that the unreachable electors are lost.
 
-If the group's hosts have data volumes, their data returns on new hosts. An automatic recovery then
-waits for all of those, and does not tell the service to do without the lost members.
+Only an operator can tell the service to do without the data of the lost members. If the group's
+hosts have data volumes, that data returns on new hosts, and an automatic recovery waits for them.
 
 The last lease must have expired first. The lost electors may have issued tokens that no survivor
 has seen, so the next token is at least the Unix time, which round numbers do not overtake. An
