@@ -61,8 +61,10 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def build_with_host_binaries(plan_dir: Path, **options: str) -> Path:
     # A test can create the file `stop-slowly` to delay the next shutdown.
-    (plan_dir / "hooks/pre-stop").write_text(
+    hook = plan_dir / "hooks/pre-stop"
+    hook.write_text(
         "#!/bin/sh\nif rm {{sh pkg.svc_var_path}}/stop-slowly 2>/dev/null; then sleep 2; fi\n"
+        + (hook.read_text() if hook.exists() else "")
     )
     plan = tomllib.loads((plan_dir / "plan.toml").read_text())
     del plan["package"]["deps"]

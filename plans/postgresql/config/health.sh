@@ -3,7 +3,6 @@
 . {{sh pkg.svc_config_path}}/replication.sh
 fail() { echo "$1"; exit 2; }
 followers="SELECT FROM pg_stat_replication WHERE application_name NOT LIKE 'stead-archiver-%'"
-is_older() { [ $(($(date +%s) - $(stat -c %Y "$1" 2>/dev/null || echo 0))) -ge "$2" ]; }
 
 # A write to a volume that hangs cannot be interrupted, so it runs in the background, and holds a
 # lock until it is on disk. It has 30 seconds, which is enough for a disk that is only busy.
@@ -15,25 +14,42 @@ check_volume() {
   fi
 } 8<PG_VERSION
 
+# The followers restart 15 seconds apart, in the order of their IDs.
+is_turn_to_lower_limits() {
+  [ "$var/limits-outdated" -nt "$var/primary-limits" ] || touch "$var/limits-outdated"
+  is_older "$var/limits-outdated" $((15 * $(list_members | sed "/^$me$/q" | wc -l)))
+}
+
 [ "$role" != leader ] || check_volume
 is_up || fail "the server does not accept connections"
-if [ -e standby.signal ] && [ -e "$var/primary-limits" ] && [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ] &&
-  is_true "pg_is_wal_replay_paused()"; then
-  pg_ctl stop -s -W -D .
-  fail "this follower restarts, because the leader has higher limits such as max_connections"
+if [ -e standby.signal ] && has_leader_changed_limits; then
+  if is_true "pg_is_wal_replay_paused()"; then
+    pg_ctl stop -s -W -D .
+    fail "this follower restarts, because the leader has higher limits such as max_connections"
+  elif [ "$role" = follower ] && [ -s "$var/limits.conf" ] && is_turn_to_lower_limits; then
+    pg_ctl stop -s -W -D .
+    fail "this follower restarts, because the leader has lowered limits such as max_connections"
+  fi
+fi
+if [ "$role" = leader ] && [ -e "$var/leads" ]; then
+  (flock -n 9 && update_standbys && update_slots) 9>"$var/role.lock"
+  [ $? != 2 ] || fail "neither its followers nor other hosts can connect to this leader at $leader; check the firewalls"
+elif [ "$role" = follower ] && [ -n "$leader" ]; then
+  report_conditions
 fi
 if [ -z "$leader" ]; then
   :
 elif [ "$role" = leader ] && [ ! -e "$var/leads" ]; then
-  ! flock -n "$var/role.lock" true || fail "this leader was not promoted; see the log of the reconfigure hook"
+  ! flock -n "$var/role.lock" true ||
+    fail "$(cat "$var/not-promoted" 2>/dev/null || echo "this leader was not promoted; see the log of the reconfigure hook")"
 elif is_receiving || is_true "NOT pg_is_in_recovery() AND EXISTS ($followers)"; then
   rm -f "$var/accept-data-loss"
   update_replicas
-elif [ "$role" = leader ] && [ -e ../replicas ] && ! is_synchronous; then
+elif [ "$role" = leader ] && [ -e ../replicas ] && [ "$mode" != strict ]; then
   update_replicas # The last follower may have left.
 elif [ "$role" = follower ]; then
   # The promotion may have taken longer than the reconfigure hook waits.
-  (flock -n 9 && read_role && [ "$role" = follower ] && report_switch && follow_leader) 9>"$var/role.lock"
+  (flock -n 9 && read_role && [ "$role" = follower ] && report_switch && follow_leader && stream_from_leader) 9>"$var/role.lock"
   # Nothing can be received until the leader is promoted.
   if [ "$(ask "" "SELECT pg_is_in_recovery()")" != t ] && ! is_receiving; then
     reason=$(exec 9>"$var/role.lock" && flock -n 9 && read_role && [ "$role" = follower ] && repair_follower)
@@ -54,18 +70,11 @@ if [ "$role" = leader ] && [ -n "$(list_peers running)" ] && [ -e "$var/leads" ]
   exit 0
 fi
 
-{{#if cfg.replication_password}}
 # The init hook has kept a limit that the configuration has lowered.
-if [ -s "$var/limits.conf" ]; then
-  kept="the server still runs with $(paste -sd , "$var/limits.conf")"
-  pin="stead lease pin "{{sh svc.service}}.{{sh svc.group}}
-  if [ "$role" = leader ]; then
-    echo "STEAD_WARNING=$kept, because only a restart without a handover lowers it; run $pin "{{sh sys.hostname}}", restart the service there, and run $pin --none"
-  elif [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ]; then
-    echo "STEAD_WARNING=$kept, although the leader has lowered it; restart the service"
-  fi
+if [ "$role" = leader ] && [ -s "$var/limits.conf" ]; then
+  echo "STEAD_WARNING=the server still runs with $(paste -sd , "$var/limits.conf"), because it has taken over with that limit; restart the service on this host"
+  exit 0
 fi
-{{/if}}
 
 # ALTER SYSTEM takes precedence. The plan's defaults are nobody's choice, and Stead's log archiver
 # sets wal_keep_size in that way.

@@ -1,11 +1,14 @@
-# The functions with which the hooks follow a leader and promote a follower.
-#
-# A synchronous commit is on the leader and on W followers. If at most W members do not respond,
-# one of the others therefore has every such commit. A follower is promoted only after these others
-# have stopped receiving from the former leader, and it has caught up with all of them.
+# The functions with which the hooks follow a leader. This file also loads those for the leader.
 config={{sh pkg.svc_config_path}}
 var={{sh pkg.svc_var_path}}
 me={{sh sys.member_id}}
+group={{sh svc.service}}.{{sh svc.group}}
+own_address={{sh sys.ip}}
+. "$config/quorum.sh"
+. "$config/standbys.sh"
+. "$config/promotion.sh"
+choice=$(choose_mode{{#each cfg.settings}}{{#if (eq (toLowercase @key) "synchronous_standby_names")}} {{sh this}}{{/if}}{{/each}})
+mode=${choice% *} confirmations=${choice#* }
 read_role() {
   role=$(cat "$config/role")
   leader=$(grep -E '^(host|port)=' "$config/leader.conf" | paste -sd ' ')
@@ -23,6 +26,7 @@ ask() {
 $2
 SQL
 }
+is_older() { [ $(($(date +%s) - $(stat -c %Y "$1" 2>/dev/null || echo 0))) -ge "$2" ]; }
 read_system_id() { LC_ALL=C pg_controldata "$1" | sed -n 's/^Database system identifier: *//p'; }
 
 # Repeat a command for up to $1 seconds, until it succeeds. The first pauses are short, because
@@ -36,24 +40,21 @@ retry() {
   done
 }
 
-# Print W, which is 0 for asynchronous replication.
-count_confirmations() {
-  postgres -C synchronous_standby_names -D . -c config_file="$config/postgresql.conf" |
-    sed -E 's/^ *$/0/; t; s/^ *(any|first)? *([0-9]+) *\(.*/\2/I; t; s/.*/1/'
-}
+is_synchronous() { [ "$mode" != asynchronous ]; }
 
-is_synchronous() { [ "$(count_confirmations)" != 0 ]; }
-
-# Replace the parameters that depend on the role. A new primary_conninfo ends the current stream.
-set_parameters() {
-  printf '%s\n' "$@" >"$var/role.conf.$$"
-  mv "$var/role.conf.$$" "$var/role.conf"
+# Put the lines after $1 into the included file $1.conf, and reload it if that is a change.
+configure() {
+  file=$var/$1.conf
+  shift
+  [ "$(printf '%s\n' "$@")" != "$(cat "$file" 2>/dev/null)" ] || return 0
+  printf '%s\n' "$@" >"$file.$$" && mv "$file.$$" "$file" || return
   read -r pid <postmaster.pid
   kill -HUP "$pid"
 }
 
+# A new primary_conninfo ends the current stream.
 replicate_from() {
-  set_parameters "primary_conninfo = '${1:+service=leader $1}'" "wal_retrieve_retry_interval = 1s" "${2:-}"
+  configure role "primary_conninfo = '${1:+service=leader $1}'" "wal_retrieve_retry_interval = 1s" "${2:-}"
 }
 
 # An idle sender is asked for a message after half of wal_receiver_timeout.
@@ -126,13 +127,42 @@ END
   return 1
 }
 
+# Create this member's slot on the leader, if that bounds its slots and has one to spare. Set `slot`
+# to its name, and `name` to the name under which this member confirms commits.
+claim_slot() {
+  own_name=$(name_standby "$me")
+  has_slot="EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '$own_name')"
+  response=$(ask "$leader" "SELECT count(pg_create_physical_replication_slot('$own_name', true))
+    WHERE NOT $has_slot AND current_setting('max_slot_wal_keep_size') <> '-1'
+    AND current_setting('max_replication_slots')::int > (SELECT count(*) FROM pg_replication_slots) \gset
+    SELECT CASE WHEN current_setting('synchronous_standby_names') ~* 'walreceiver' THEN 'walreceiver' ELSE '$own_name' END,
+      CASE WHEN $has_slot THEN '$own_name' END") || return
+  read -r name slot <<END
+$response
+END
+}
+
+# The leader ends a stream after 10 silent seconds, and can then continue without this member.
+stream_from_leader() {
+  claim_slot && replicate_from "$leader application_name=$name options=-cwal_sender_timeout=10s" \
+    "$(describe_follower; echo "primary_slot_name = '$slot'")"
+}
+
+# Tell the leader what it cannot see (see select_members).
+report_conditions() {
+  conditions=
+  [ ! -s "$var/limits.conf" ] || conditions=keeps-limits
+  pg_isready -q -t 2 -d "$leader user=replication" || [ $? != 2 ] || conditions="$conditions cannot-connect"
+  configure conditions "stead.conditions = '$conditions'"
+}
+
 # Connect to the leader, unless this server has diverged. It would then stream briefly on each
 # attempt, and confirm commits that it does not have.
 follow_leader() {
   has_switched || return 1
   ! grep -q service=leader "$var/role.conf" || return 0
-  rm -f "$var/founder"
-  compare_with_leader && replicate_from "$leader" "$(describe_follower)"
+  rm -rf "$var/founder" "$var/wants-archive" "$var/archived-wal"
+  compare_with_leader && stream_from_leader
 }
 is_following() { follow_leader && is_receiving; }
 or_mismatch() { "$@" || [ -n "${mismatch:-}" ]; }
@@ -158,6 +188,9 @@ raise_limits() {
     configured=$(postgres -C "$name" -D . -c config_file="$config/postgresql.conf") || continue
     [ "$configured" -ge "$needed" ] || echo "$name = $needed" >>"$var/limits.conf"
   done
+}
+has_leader_changed_limits() {
+  [ -e "$var/primary-limits" ] && [ "$(read_primary_limits)" != "$(cat "$var/primary-limits")" ]
 }
 identify_lease() { echo "${LEADER_TERM:-none$$} $(cat /proc/sys/kernel/random/boot_id)"; }
 
@@ -226,25 +259,8 @@ terms="coalesce((SELECT substring(setting FROM '[{].*') FROM pg_roles, unnest(ro
 lossy_term="(SELECT split_part(setting, '=', 2)::bigint FROM pg_roles, unnest(rolconfig) setting
   WHERE rolname = 'replication' AND setting LIKE 'stead.lossy_term=%')"
 
-record_term() {
-  is_lossy=false
-  [ "${confirmations:-0}" != 0 ] && [ ! -e "$var/accept-data-loss" ] || is_lossy=true
-  sql -v ticks=5000 <<SQL
-SET statement_timeout = 0;
-$await_promotion
-SET synchronous_commit = local;
-SET default_transaction_read_only = off;
-SELECT 'CREATE ROLE replication' WHERE to_regrole('replication') IS NULL \gexec
-SELECT format('COMMENT ON ROLE replication IS ''term %s''; ALTER ROLE replication SET stead.terms = %L;
-    ALTER ROLE replication SET stead.lossy_term = %L',
-    new_term, earlier[cardinality(earlier) - 97:] || $term || new_term,
-    CASE WHEN $is_lossy THEN new_term ELSE coalesce($lossy_term, $term) END)
-  FROM (SELECT greatest($term + 1, ${LEADER_TERM:-0}) AS new_term, array_remove($terms, $term) AS earlier) history \gexec
-SQL
-}
-
-# A member that has left the group may have confirmed commits. It stays in ../replicas until this
-# server has everything that the leader has written.
+# The file ../replicas lists the members that may have commits, in case the leader's note is lost.
+# One that has left the group stays there until this server has everything that the leader has written.
 list_members() { grep . "$config/members" | cut -d ' ' -f 1 | sort; }
 list_replicas() { { list_members; cat ../replicas 2>/dev/null; } | sort -u; }
 save_output() { "$2" >"$1.$$" && sync "$1.$$" && mv "$1.$$" "$1"; }
@@ -260,9 +276,6 @@ list_own_ids() {
 }
 record_member_id() {
   [ "$(list_own_ids)" = "$(cat ../member-ids 2>/dev/null)" ] || save_output ../member-ids list_own_ids
-}
-have_all_hosts_changed() {
-  [ "$(list_own_ids)" != "$me" ] && ! list_members | grep -sqxFf ../replicas
 }
 
 update_replicas() {
@@ -282,103 +295,4 @@ list_peers() {
     [ "$1" = all ] || { [ "$presence" != gone ] && [ "host=$host port=$port" != "${former:-}" ]; } || continue
     echo "$id host=$host port=$port"
   done <"$config/members"
-}
-
-# Collect the positions of the peers that $1 selects, and fail unless all of them respond.
-collect_positions() {
-  positions=$(list_peers "$1" | while read -r id address; do
-    ask "$address" "SELECT $position, '$address', '$id', current_setting('stead.member_ids', true)
-      FROM pg_control_system() WHERE system_identifier = $system
-      AND pg_is_in_recovery() AND current_setting('stead.follows', true) = '$id $leader'" &
-  done | sort -n)
-  responses=$(echo "$positions" | grep -c host=)
-  [ "$responses" = "$(list_peers "$1" | wc -l)" ]
-}
-has_enough_positions() {
-  found_ids=$(list_own_ids; echo "$positions" | cut -d ' ' -f 4- | tr ' ' '\n')
-  missing=$(list_replicas | grep -vxF "$found_ids" | wc -l)
-  [ "$missing" -le "$1" ] || ! was_replicated || [ -e "$var/accept-data-loss" ]
-}
-collect_enough_positions() { collect_positions all; has_enough_positions "$1"; }
-
-# Print the position and address of the running peer that has received the most, if that is more
-# than this server has. The peer need not have replayed it, which a long query can delay.
-received="$term * 1e20 + (greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0')"
-find_peer_ahead() {
-  own=$(sql -c "SELECT $received")
-  list_peers running | while read -r _ address; do
-    ask "$address" "SELECT $received, '$address' FROM pg_control_system()
-      WHERE system_identifier = $system AND pg_is_in_recovery() AND $received > $own" &
-  done | sort -n | tail -n 1
-}
-
-# Replicate from the peer at $3 $4 until the expression $1 has reached $2, or else decline to lead.
-fetch_from_peer() {
-  [ $# != 1 ] && ! is_true "$1 >= $2" || return 0
-  replicate_from "$3 $4 target_session_attrs=any"
-  retry 15 is_true "$1 >= $2" && return
-  decline "it could not catch up with the one at $3 $4" "wait until another member is elected"
-}
-
-# Refuse to lead for the reason $1, with the advice $2.
-decline() {
-  echo "error: this server is not promoted, because $1"
-  echo "  next: $2"
-  # A starting service keeps its lease, so stop the server. The init hook reads this file.
-  echo "${LEADER_TERM:-0}" >"$var/declined-term"
-  pg_ctl stop -s -W -D .
-  return 1
-}
-
-# Succeed if the last record received is a shutdown checkpoint of the term that was handed over.
-# That record has 120 bytes, and a page header of up to 40 can lie within or before it.
-has_shutdown_checkpoint() {
-  set -- $(sql -F ' ' -d replication=database -c IDENTIFY_SYSTEM -c "SELECT lsn - 160, lsn
-    FROM greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) lsn WHERE $term >= $GROUP_HANDOVER_TERM")
-  [ $# = 6 ] || return 1
-  LC_ALL=C pg_waldump --path=pg_wal --timeline="$2" --start="$5" --end="$6" 2>/dev/null |
-    tail -n 1 | grep -q CHECKPOINT_SHUTDOWN
-}
-
-# A leader that has handed over still has its data, so its successor must have all of it too.
-require_complete_handover() {
-  [ -n "${GROUP_HANDOVER_TERM:-}" ] && [ ! -e "$var/accept-data-loss" ] || return 0
-  retry 3 has_shutdown_checkpoint && return
-  decline "it may lack the last commits of the former leader, which has not failed" \
-    "wait until that member is elected again, and start it if it is stopped. To give up those commits, run: touch $var/accept-data-loss"
-}
-
-# Catch up with the other members, of which $1 may be missing.
-catch_up() {
-  # Wait briefly for all that run, because one that is left out may be ahead and then cannot follow.
-  retry 4 collect_positions running || true
-  if ! has_enough_positions "$1" && ! retry 10 collect_enough_positions "$1"; then
-    echo "error: this server is not promoted, because $missing members that may have confirmed commits did not respond"
-    echo "  next: start them, and revert any new replication_password. If their data is permanently lost, run: touch $var/accept-data-loss"
-    return 1
-  fi
-  fetch_from_peer "$position" $(echo "$positions" | tail -n 1)
-}
-
-# Begin the promotion. record_term waits for its end.
-promote() {
-  confirmations=$(count_confirmations) system=$(read_system_id .)
-  switch_to_leader
-  # The group has given up on a majority of its electors since this server last had a leader.
-  if [ -n "${GROUP_RECOVERY_TERM:-}" ] && is_true "$term < $GROUP_RECOVERY_TERM"; then
-    touch "$var/accept-data-loss"
-  fi
-  if [ "$confirmations" != 0 ]; then
-    catch_up "$confirmations" || return
-    # No commit may precede the record of the term.
-    replicate_from "" "default_transaction_read_only = on"
-  else
-    # The election could not compare a starting server, whose data may be days old. All may be
-    # missing, unless the whole group is returning on new hosts.
-    if have_all_hosts_changed; then may_be_missing=0; else may_be_missing=$(list_replicas | wc -l); fi
-    [ -e "$var/in-place" ] || catch_up "$may_be_missing" || return
-    fetch_from_peer "$received" $(find_peer_ahead) || return
-    require_complete_handover || return
-  fi
-  [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(false)"
 }

@@ -137,7 +137,7 @@ class Electors(HostPart):
         if leases.leader(group) is not None or ring.departure_reason or self._host.shutdown_reason:
             return
         plan = plan_recovery(leases, group)
-        if plan is None or measure_wait_s(leases, plan):
+        if plan is None or leases.has_quorum(group) or measure_wait_s(leases, plan):
             return
         if not is_automatic_writer(leases, group, plan) or clock.now() < self._next_query_at:
             return
