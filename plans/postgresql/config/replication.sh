@@ -6,7 +6,6 @@ group={{sh svc.service}}.{{sh svc.group}}
 own_address={{sh sys.ip}}
 . "$config/quorum.sh"
 . "$config/standbys.sh"
-. "$config/promotion.sh"
 choice=$(choose_mode{{#each cfg.settings}}{{#if (eq (toLowercase @key) "synchronous_standby_names")}} {{sh this}}{{/if}}{{/each}})
 mode=${choice% *} confirmations=${choice#* }
 read_role() {
@@ -296,3 +295,5 @@ list_peers() {
     echo "$id host=$host port=$port"
   done <"$config/members"
 }
+
+. "$config/promotion.sh"
