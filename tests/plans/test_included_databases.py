@@ -12,11 +12,6 @@ from itertools import count
 
 import pytest
 
-from builder.build import build
-from builder.execution.reporter import Reporter
-from builder.runtimes.included import provide
-from builder.runtimes.included.versions import choose_program_version
-from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin
@@ -30,7 +25,7 @@ from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
 from tests.support.plans.packages import (
-    build_archives,
+    build_server,
     install_archives,
 )
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
@@ -76,25 +71,6 @@ class UnprivilegedRunner(ProgramRunner):
 
     def serve(self, argv, **options):
         return super().serve([*get_unprivileged_prefix(), *argv], **options)
-
-
-def build_server(kind, distribution):
-    """Return the archives of a server from the distribution "debian" or "conda"."""
-
-    def build_package(workshop):
-        options, dependency = workshop.options, Ident("included", kind)
-        if distribution == "debian":
-            context = provide.build_fetch_context(options, provide.PLANS)
-            program = choose_program_version(dependency, context)
-        else:
-            program = provide.choose_version(dependency, options, print)
-        return provide.build_included_plan(
-            kind, program, "acme", options, lambda *args: build(*args, Reporter()).ident
-        )
-
-    # The included plan has symlinks to the hooks and templates in plans/.
-    sources = [f"builder/runtimes/included/plans/{kind}"]
-    return build_archives(f"{distribution}-{kind}", build_package, sources=sources)
 
 
 def create_runner(root, name, package):

@@ -32,10 +32,10 @@ DEADLINE_S = 240  # One step can include several elections or restarts.
 class Lab:
     """A service group. `hosts` maps the number of each running host to its supervisor."""
 
-    def __init__(self, program, base, stack, host_count=4):
+    def __init__(self, program, base, stack, host_count=4, archives=None):
         self.program, self.base, self.stack = program, base, stack
         self.name, self.group = program.name, f"{program.name}.default"
-        self.archives, self.keys = build_plan(self.name), Workshop(base).keys
+        self.archives, self.keys = archives or build_plan(self.name), Workshop(base).keys
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(host_count))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()

@@ -14,6 +14,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from builder.build import build as run_build
+from builder.execution.reporter import Reporter
+from builder.runtimes.included import provide
+from builder.runtimes.included.versions import choose_program_version
 from hart.archive.package_format import PackageFormat
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
@@ -81,6 +85,25 @@ def build_plan(name: str) -> list[Path]:
         lambda workshop: workshop.build(PROJECT / "plans" / name).ident,
         sources=SOURCES if name == "stead" else [f"plans/{name}"],
     )
+
+
+def build_server(kind: str, distribution: str) -> list[Path]:
+    """Return the archives of a server from the distribution "debian" or "conda"."""
+
+    def build_package(workshop):
+        options, dependency = workshop.options, Ident("included", kind)
+        if distribution == "debian":
+            context = provide.build_fetch_context(options, provide.PLANS)
+            program = choose_program_version(dependency, context)
+        else:
+            program = provide.choose_version(dependency, options, print)
+        return provide.build_included_plan(
+            kind, program, "acme", options, lambda *args: run_build(*args, Reporter()).ident
+        )
+
+    # The included plan has symlinks to the hooks and templates in plans/.
+    sources = [f"builder/runtimes/included/plans/{kind}", f"plans/{kind}"]
+    return build_archives(f"{distribution}-{kind}", build_package, sources=sources)
 
 
 def build_released_plan(name: str, release: str) -> list[Path]:

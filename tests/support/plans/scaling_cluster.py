@@ -25,8 +25,8 @@ INTERVAL_S = 0.05
 class ScalingCluster(Lab):
     """`writes` has the time, the number and the server of each acknowledged write."""
 
-    def __init__(self, base, stack):
-        super().__init__(PostgreSQL, base, stack, host_count=HOST_COUNT)
+    def __init__(self, base, stack, archives=None):
+        super().__init__(PostgreSQL, base, stack, host_count=HOST_COUNT, archives=archives)
         self.api, self.metadata, self.writes = AwsProxy(0), {}, []
         stack.callback(self.api.server.server_close)
         self.scaling = FakeScalingGroup(self.api, heartbeat_s=300)
@@ -59,7 +59,8 @@ class ScalingCluster(Lab):
         self.scaling.launch(f"i-{number}", self.metadata[number], address=address)
 
     def configure(self, *electors, is_synchronous):
-        settings = PostgreSQL.settings if is_synchronous else PostgreSQL.settings[:1]
+        asynchronous = (PostgreSQL.settings[0], "settings.synchronous_standby_names=")
+        settings = PostgreSQL.settings if is_synchronous else asynchronous
         passwords = (f"{key}={self.password}" for key in PostgreSQL.secrets)
         self.run("config", "apply", self.group, *settings, *passwords)
         self.run("lease", "electorate", self.group, *electors)
