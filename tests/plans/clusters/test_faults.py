@@ -1,8 +1,8 @@
 """One table of faults for a replicated PostgreSQL with its default settings. `-s` shows the pauses.
 
 After each scenario, every member must have every acknowledged write, no two members may have led at
-once, and the group must be synchronous again. A scenario waits for the client wherever a safe leader
-exists, and requires silence where none does.
+once, and the group must be synchronous again. A scenario waits for the client wherever a safe
+leader exists, and requires silence where none does.
 """
 
 import os

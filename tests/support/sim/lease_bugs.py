@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from supervisor.cluster.lease.core import lease
 from supervisor.cluster.lease.core.lease import LEASE_DRIFT, Lease, Phase, Snapshot
+from supervisor.cluster.lease.core.note import Note
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.presets import LAN, LOCAL
 from tests.support.sim import lease_seeds
@@ -60,9 +61,22 @@ def ignore_current_holder(self: Lease, now: float, votes: Mapping[MemberId, Snap
         for vote in votes.values()
         if vote.promised == state.round and vote.promised_to == self.me
     ]
-    if len(promises) >= self.electorate.majority:
+    if len(promises) >= self._quorum:
         self.round_started_at = now
         self.state = replace(state, phase=Phase.PROPOSE, token=state.token or state.round)
+
+
+def record_notes_at_once(self: Lease, now: float, _: Mapping[MemberId, Snapshot]) -> Note | None:
+    return self.note if self.get_held_token(now) else None
+
+
+def stay_the_tiebreaker(original: Callable[..., None]) -> Callable[..., None]:
+    def accept(self: Lease, member: MemberId, proposal: Snapshot, now: float) -> None:
+        tiebreak = self.state.tiebreak
+        original(self, member, proposal, now)
+        self.state = replace(self.state, tiebreak=tiebreak)
+
+    return accept
 
 
 def ignore_expiry(self: Lease, now: float) -> int | None:
@@ -207,6 +221,20 @@ def revert_disk(elector: lease_seeds.Elector, disk: int) -> None:
 
 
 BUGS = [
+    Bug(
+        title="a note counts before a quorum has it",
+        target=Lease,
+        name="get_recorded_note",
+        replacement=record_notes_at_once,
+        seeds=range(30),
+    ),
+    Bug(
+        title="a tiebreaker stays one under the other's lease",
+        target=Lease,
+        name="_accept",
+        replacement=stay_the_tiebreaker(Lease._accept),
+        seeds=range(60),
+    ),
     Bug(
         title="a vote counts though the disk refused it",
         target=lease_seeds.Elector,

@@ -5,6 +5,7 @@
 
 A leader holds a time-limited lease from a majority of the voting hosts (the electorate). There must
 never be two holders, fencing tokens must increase, and a leader must emerge after the faults.
+Leaders keep writing notes, and none may read an older note than the last recorded one.
 
 Electors exchange snapshots of their state, which can be late or lost. Clocks drift, processes pause
 or crash, disks fill up, and the electorate changes by one member at a time. A paused process counts
@@ -29,6 +30,7 @@ from supervisor.cluster.lease.core.lease import (
     LeaseOrders,
     Snapshot,
 )
+from supervisor.cluster.lease.core.note import Note
 from supervisor.gossip.presets import LAN, LOCAL
 from tests.support.sim.gossip.checkers import InvariantError
 from tests.support.sim.seed_runner import main
@@ -48,6 +50,7 @@ class Elector:
         self.clock_rate = 1 + 0.98 * LEASE_DRIFT * rng.choice([-1.0, 1.0, rng.uniform(-1, 1)])
         self.clock_offset = rng.uniform(0, 1e6)
         self.disk = 0  # The highest promised round that is stored on disk.
+        self.memory = (0, Note())  # The tiebreak and the note that are stored on disk.
         self.has_voted = False
         self.lease: Lease | None = None
         self.snapshots: dict[bytes, Snapshot] = {}
@@ -75,6 +78,8 @@ class Elector:
                 now=self.local_time(),
                 rng=self.ring.world.rng,
                 fresh=not self.has_voted,
+                tiebreak=self.memory[0],
+                note=self.memory[1],
             )
             self.snapshots, self.received_sequences = {}, {}
             self.sequence += 1  # The snapshot of the new process replaces that of the last one.
@@ -107,13 +112,19 @@ class Elector:
             alive=alive,
             ineligible_reason=self.ineligible_reason,
         )
-        if self.lease.state.promised != self.disk:
+        # The text is the time. It changes every few seconds, whether or not it has been recorded.
+        if self.get_token() in self.ring.granted:
+            self.lease.write_note(str(int(self.ring.world.now / 3)), self.local_time(), 0)
+        memory = (self.lease.state.tiebreak, self.lease.note)
+        if (self.lease.state.promised, memory) != (self.disk, self.memory):
             if not self.can_write():
                 # As in production, a failed write discards the update.
                 self.lease = before
                 return
-            self.disk, self.has_voted = self.lease.state.promised, True
+            self.disk, self.has_voted, self.memory = self.lease.state.promised, True, memory
         self.ring.check()
+        if note := self.lease.get_recorded_note(self.local_time(), self.snapshots):
+            self.ring.recorded = note
         if self.lease.state != before.state:
             self.sequence += 1
             self.ring.publish(self)
@@ -148,6 +159,7 @@ class ElectorGroup:
         self.sides: dict[str, int] = {}
         self.granted: dict[int, str] = {}
         self.highest_token = 0
+        self.recorded = Note()
         self.lines: list[str] = []
         self.checks = 0
         for elector in self.electors.values():
@@ -211,11 +223,22 @@ class ElectorGroup:
                     raise InvariantError(
                         "tokens only grow", f"{name} holds {token} after {self.highest_token}"
                     )
+                inherited = self.electors[name].memory[1].text
+                if int(inherited or 0) < int(self.recorded.text or 0):
+                    raise InvariantError("notes last", f"{name} lacks {self.recorded}")
                 self.granted[token], self.highest_token = name, token
             if self.granted[token] != name:
                 raise InvariantError(
                     "tokens never repeat", f"{name} holds {token}, which {self.granted[token]} had"
                 )
+
+    def find_writer(self) -> Elector | None:
+        """Return an elector that may change the electorate. Of two, that is the tiebreaker."""
+        for elector in self.electors.values():
+            is_tiebreaker = elector.memory[0] == self.pending.revision
+            if elector.up and (is_tiebreaker or len(self.pending.members) != 2):
+                return elector
+        return None
 
     def holder(self) -> str | None:
         return next(
@@ -334,6 +357,12 @@ class LeaseFaults:
         ]
         if sum(elector.id in current.members for elector in up_to_date) < current.majority:
             return
+        states = {elector.id: elector.lease.state for elector in up_to_date}
+        if lease.find_lagging_electors(current, states):
+            return
+        writer = ring.find_writer()
+        if writer is None:
+            return
         outsiders = [
             elector.id for elector in ring.electors.values() if elector.id not in current.members
         ]
@@ -353,7 +382,7 @@ class LeaseFaults:
             ),
         )
         for elector in ring.electors.values():
-            elector.has_stale_electorate = rng.random() < 0.4
+            elector.has_stale_electorate = rng.random() < 0.4 and elector is not writer
 
             def reconnect(elector: Elector = elector) -> None:
                 elector.has_stale_electorate = False

@@ -13,6 +13,7 @@ from supervisor.cluster.lease.core.lease import (
     Phase,
     Snapshot,
 )
+from supervisor.cluster.lease.core.note import Note
 from tests.support.explanations import assert_mentions
 from tests.support.ring.lease_table import FULL_ELECTORATE, IDS
 
@@ -126,7 +127,8 @@ def test_an_early_renewal_outbids_all_rounds_and_keeps_its_token(field):
     leader, follower = acquire(), start()
     for lease in (leader, leader, follower):
         lease.renew(101, {LOW: replace(IDLE, **{field: 7})})
-    assert leader.state == replace(ACCEPTANCE, phase=Phase.PREPARE, round=8, token=1)
+    expected = replace(ACCEPTANCE, phase=Phase.PREPARE, round=8, token=1, note=Note(1))
+    assert leader.state == expected
     assert follower.state == IDLE
     assert [update(leader, now) for now in (105.9, 106)] == [Phase.PREPARE, Phase.HOLD]
 
@@ -164,7 +166,7 @@ def test_the_grace_period_begins_when_the_service_goes_down():
 
 def test_an_old_proposal_does_not_extend_an_accepted_lease():
     lease, votes = start(), {HIGH: replace(IDLE, phase=Phase.PROPOSE, round=5, token=3)}
-    promised = replace(IDLE, promised=5, promised_to=HIGH, suits=7, is_empty=True)
+    promised = replace(IDLE, promised=5, promised_to=HIGH, suits=7, is_empty=True, note=Note(3))
     accepted = replace(promised, accepted=5, holder=HIGH, holder_token=3)
     for now, state in ((100, accepted), (120, accepted), (121, promised)):
         update(lease, now, votes, ineligible_reason="down", suitability=7, is_empty=True)
