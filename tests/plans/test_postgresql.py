@@ -329,7 +329,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artif
         # All hosts restart, and the leader is elected again although it has lost its data.
         group.run(leader, "lease", "pin", GROUP, group.get_id(leader))
         followers = [number for number in range(3) if number != leader]
-        for number in (*followers, leader):
+        for number in (leader, *followers):  # Otherwise, it might have the only copy of a commit.
             group.hosts[number].stop()
         shutil.rmtree(group.data(leader))
         offset = len(group.read_log(leader, "init"))

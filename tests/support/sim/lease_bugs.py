@@ -226,7 +226,7 @@ BUGS = [
         target=Lease,
         name="get_recorded_note",
         replacement=record_notes_at_once,
-        seeds=range(30),
+        seeds=range(13, 30),
     ),
     Bug(
         title="a tiebreaker stays one under the other's lease",

@@ -129,7 +129,7 @@ def test_an_early_renewal_outbids_all_rounds_and_keeps_its_token(field):
         lease.renew(101, {LOW: replace(IDLE, **{field: 7})})
     expected = replace(ACCEPTANCE, phase=Phase.PREPARE, round=8, token=1, note=Note(1))
     assert leader.state == expected
-    assert follower.state == IDLE
+    assert follower.state == replace(IDLE, note=Note())
     assert [update(leader, now) for now in (105.9, 106)] == [Phase.PREPARE, Phase.HOLD]
 
 
