@@ -39,7 +39,6 @@ fleet.aws = {{ account = "{account}", region = "{region}", zones = 2 }}
 role.web.aws = {{ hosts = 2, instance_type = "{instance_type}" }}
 role.db.aws = {{ hosts = 1, instance_type = "{instance_type}", volume_gib = 5 }}
 service.nginx.load_balancers = ["aws-target-group:{ring}-8080"]
-config."postgresql.default".settings.synchronous_standby_names = ""
 """
 # The user's own Git configuration may lack an identity, sign commits, or run hooks.
 GIT_OPTIONS = (

@@ -42,7 +42,7 @@ from stead.fleet.implied.process_hosts import ProcessHosts
 from stead.fleet.implied.routes import imply_routes, split_proxy_settings
 from stead.fleet.implied.settings import Implied, Inputs, combine
 from stead.fleet.implied.standbys import (
-    imply_synchronous_commits,
+    find_replication_lines,
     refuse_early_standbys,
     refuse_missing_standbys,
 )
@@ -118,7 +118,6 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
             *imply_databases(inputs, clients),
             *imply_durability(inputs),
             *imply_etcd_passwords(inputs),
-            *imply_synchronous_commits(inputs),
             *imply_own_secrets(inputs, secret_names),
             *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
             proxy_settings,
@@ -143,6 +142,7 @@ def _find_open_choices(inputs: Inputs) -> Iterator[MissingLine]:
     yield from find_isolation_lines(fleet, inputs.state)
     yield from find_job_lines(fleet, inputs.state)
     yield from find_durability_lines(inputs)
+    yield from find_replication_lines(inputs)
     yield from find_etcd_lines(inputs)
     yield from find_publish_lines(inputs)
     # An environment need not run every service. Hosts on AWS may have yet to be launched.

@@ -1,8 +1,8 @@
-"""Decide whether a database's commits wait for a standby, and refuse unsafe changes of its hosts.
+"""Keep the commits of a replicated PostgreSQL safe, and refuse unsafe changes of its hosts.
 
 With *synchronous* replication, a commit is acknowledged once a standby has it too, so a failover
-loses none. A new PostgreSQL with a leader and three hosts gets that unless the file says otherwise.
-A running server does not, because its writes would wait until the first standby has copied it.
+loses none. The package arranges that by itself. A release of the shipped plan that does not is
+built again, and any other such release needs a choice in the file.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from hart.runtime.postgresql_variant import POSTGRESQL
+from hart.runtime.postgresql_variant import POSTGRESQL, parse_plan_name
+from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.logins import is_server
-from stead.fleet.implied.settings import Implied, Inputs
+from stead.fleet.implied.settings import Inputs
 from stead.fleet.placement import place_services
-from stead.fleet.steps import plan_risk
+from stead.fleet.ring import RingState
+from stead.missing_lines import MissingLine
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
@@ -23,32 +25,37 @@ from supervisor.model.spec.spec import Topology
 SYNCHRONOUS_KEY: Final = ("settings", "synchronous_standby_names")
 SETTING: Final = ".".join(SYNCHRONOUS_KEY)
 ONE_STANDBY: Final = "ANY 1 (*)"
-SYNCHRONOUS_HOSTS_MIN: Final = (
-    3  # With fewer, writes would wait whenever the only standby restarts.
-)
 # This matches `*`, `2 (*)` and `ANY 1 (*)`.
 ANY_STANDBYS: Final = re.compile(r"(?i)\*|(?:any|first)? *(?P<count>[0-9]{1,4}) *\( *\* *\)")
 
 
-def imply_synchronous_commits(inputs: Inputs) -> Iterator[Implied]:
-    for name, service in inputs.fleet.services.items():
-        if service.spec.topology is not Topology.LEADER or not is_server(inputs, name, POSTGRESQL):
+def find_replication_lines(inputs: Inputs) -> Iterator[MissingLine]:
+    """Yield a line for each server that would replicate asynchronously although nobody chose it."""
+    for name in inputs.fleet.services:
+        plan, needs = inputs.fleet.plans.get(name), inputs.needs.get(name)
+        if needs is None or needs.chooses_standbys or (plan is not None and plan.is_shipped):
             continue
-        has_enough_hosts = _count_hosts(inputs, name) >= SYNCHRONOUS_HOSTS_MIN
-        if not has_enough_hosts or inputs.is_chosen(name, SYNCHRONOUS_KEY):
-            continue
-        was_synchronous = inputs.read_stored(name, SYNCHRONOUS_KEY) == ONE_STANDBY
-        is_due = was_synchronous or not inputs.is_running(name)
-        if is_due and inputs.get_choices(name).is_provided:
-            yield inputs.offer(name, {SYNCHRONOUS_KEY: ONE_STANDBY})
-        elif _count_earlier_hosts(inputs, name) < SYNCHRONOUS_HOSTS_MIN:
-            risk = plan_risk(
-                f"asynchronous replication of {name}",
-                "a failover can lose its last commits",
-                f'set {SETTING} = "{ONE_STANDBY}" in [config."{inputs.get_group(name)}"] once its '
-                "standbys are healthy",
+        is_replicated = is_server(inputs, name, POSTGRESQL) and _has_standbys(inputs.fleet, name)
+        if is_replicated and not inputs.is_chosen(name, SYNCHRONOUS_KEY):
+            yield MissingLine(
+                table=f'config."{inputs.get_group(name)}"',
+                line=f'{SETTING} = "{ONE_STANDBY}"',
+                reason=f"the package of {name} is too old to keep every commit in a failover",
+                alternative=f'{SETTING} = "" to accept that, or the current plans/postgresql',
             )
-            yield Implied(risks=(risk,))
+
+
+def needs_synchronous_release(fleet: FleetFile, state: RingState, name: str) -> bool:
+    """Return whether a shipped PostgreSQL has standbys, but a release that does not choose them."""
+    needs = state.fleet.declaration.needs.get(name)
+    is_postgresql = parse_plan_name(fleet.plans[name].text) is not None
+    return is_postgresql and _has_standbys(fleet, name) and not (needs and needs.chooses_standbys)
+
+
+def _has_standbys(fleet: FleetFile, name: str) -> bool:
+    """Return whether a service has a leader, unless the file gives it exactly one host."""
+    has_leader = fleet.services[name].spec.topology is Topology.LEADER
+    return has_leader and _count_declared_hosts(fleet, name) != 1
 
 
 def refuse_missing_standbys(inputs: Inputs) -> None:
@@ -65,7 +72,7 @@ def refuse_missing_standbys(inputs: Inputs) -> None:
             raise ConflictError(
                 inputs.locate(name),
                 f"would block every write, because {SETTING} needs {needed} hosts, not {count}",
-                next="give it more hosts, or remove that setting until it has them",
+                next="give it more hosts, or remove that setting",
             )
 
 
@@ -77,9 +84,13 @@ def count_synchronous_hosts(setting: object) -> int:
 
 def _count_hosts(inputs: Inputs, name: str) -> int:
     """Count the hosts that the file gives a service, or else those that claim its role."""
-    fleet, roles = inputs.fleet, inputs.fleet.services[name].roles
+    return _count_declared_hosts(inputs.fleet, name) or len(inputs.hosts[name])
+
+
+def _count_declared_hosts(fleet: FleetFile, name: str) -> int:
+    roles = fleet.services[name].roles
     instances = sum(fleet.aws_roles[role].hosts for role in fleet.aws_roles.keys() & roles)
-    return len(fleet.list_hosts(roles)) + instances or len(inputs.hosts[name])
+    return len(fleet.list_hosts(roles)) + instances
 
 
 def _count_earlier_hosts(inputs: Inputs, name: str) -> int:
@@ -105,6 +116,5 @@ def refuse_early_standbys(inputs: Inputs) -> None:
             raise ConflictError(
                 inputs.locate(name),
                 "would get a leader and new hosts at once, and those would start without its data",
-                next='apply topology = "leader" first, and then add the hosts together with any '
-                "synchronous replication",
+                next='apply topology = "leader" first, and then add the hosts',
             )

@@ -29,6 +29,7 @@ from hart.ident import Ident
 from hart.target import host_target
 from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
 from stead.fleet.implied.durability import needs_durable_release
+from stead.fleet.implied.standbys import needs_synchronous_release
 from stead.fleet.packages.site import HostAccess, Site
 from stead.fleet.records import (
     DeployerKey,
@@ -296,6 +297,8 @@ class ReleaseFinder:
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")
+            if needs_synchronous_release(self._fleet, self._state, name):
+                return self._build(name, "its release can lose commits in a failover")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
                 f"to build it again: stead apply fleet.toml --rebuild {name}"

@@ -34,6 +34,8 @@ from supervisor.model.template_rendering.disclosure import parse_port
 
 # The schemas of the SQL servers have this mark if their hooks disable a deleted account.
 DISABLES_ACCOUNTS = "disables-deleted-accounts"
+# PostgreSQL's has this one if its hooks choose the synchronous standbys.
+CHOOSES_STANDBYS = "chooses-synchronous-standbys"
 
 
 def read_needs(release: ReleaseSettings) -> PackageNeeds:
@@ -65,6 +67,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         has_login_table=is_server and TABLE in defaults,
         separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),
         disables_accounts=DISABLES_ACCOUNTS in (metadata.schema or ""),
+        chooses_standbys=CHOOSES_STANDBYS in (metadata.schema or ""),
         can_be_durable=metadata.ident.name == REDIS and DURABLE_KEY in defaults,
     )
 

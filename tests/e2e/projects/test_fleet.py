@@ -224,7 +224,9 @@ def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, 
     prepare_channels(ann, tmp_path)
     depot, first, added = lab.boot(3)
     list_hosts(ann, {depot: ["depot"], first: ["db", "web"]})
-    ann.commit("fleet.toml", 'settings.synchronous_standby_names = "ANY 1 (*)"', "port = 8080")
+    ann.commit(
+        "fleet.toml", '[config."postgresql.default"]', '[config."postgresql.default"]\nport = 8080'
+    )
     ann.commit("fleet.toml", "origin_keys =", "alerts = true\norigin_keys =")
     _, upload, _ = UPLOAD.splitlines()
     ann.run_on_terminal("apply", "fleet.toml", code=Exit.UNAVAILABLE)

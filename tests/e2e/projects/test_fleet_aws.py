@@ -19,7 +19,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(3000)]
 
 RING = "shop-aws"
 SECRET = "a-value-that-aws-must-never-see"
-SINGLE_DATABASE = 'config."postgresql.default".settings.synchronous_standby_names = ""\n'
 READ_ORDERS = (
     "/hab/bin/stead svc exec postgresql psql -h /hab/svc/postgresql/data/pgdata -U postgres shop "
     "-Atc 'SELECT number FROM orders'"
@@ -42,7 +41,7 @@ class AwsFleet:
 
     def use_single_hosts(self):
         self.edit("{ hosts = 2 }", "{ hosts = 1 }")
-        self.edit("role.db.aws = { hosts = 3,", f"{SINGLE_DATABASE}role.db.aws = {{ hosts = 1,")
+        self.edit("role.db.aws = { hosts = 3,", "role.db.aws = { hosts = 1,")
         self.edit('topology = "leader"\n', "")
 
     def apply(self, *options, code=0):
@@ -207,7 +206,7 @@ def test_a_replicated_database_shrinks_and_is_rolled_back(fleet):
     fleet.edit("{ hosts = 2 }", "{ hosts = 1 }")
     fleet.apply()
     fleet.order()
-    fleet.edit("role.db.aws = { hosts = 3,", f"{SINGLE_DATABASE}role.db.aws = {{ hosts = 1,")
+    fleet.edit("role.db.aws = { hosts = 3,", "role.db.aws = { hosts = 1,")
     fleet.apply()
     fleet.wait("two hosts have left", lambda: len(fleet.list_ids("DbHostScaling")) == 1)
     fleet.verify()

@@ -12,7 +12,7 @@ from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import add_host, apply, plan, read_stored_config, refuse
+from tests.support.sim.fleet.fleet_files import apply, plan, read_stored_config, refuse
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 
 pytestmark = pytest.mark.simulation
@@ -24,13 +24,15 @@ SESSION_KEY = {
 }
 
 
-def publish_server(fleet, kind, port, *, separates_accounts=True):
+def publish_server(fleet, kind, port, *, separates_accounts=True, chooses_standbys=True):
     """Publish a test service with the real package's schema for its accounts."""
     real = json.loads((PROJECT / "plans/postgresql/config.schema.json").read_text())
     accounts = real["properties"]["accounts"]
     if not separates_accounts:
         del accounts["additionalProperties"]["properties"]["database"]
     schema = {"properties": {"accounts": accounts}, "$defs": real["$defs"]}
+    if chooses_standbys:
+        schema["$comment"] = real["properties"]["settings"]["$comment"]
     if kind == "redis":
         schema["properties"]["accounts"] = False
     files = {
@@ -334,25 +336,25 @@ def test_the_hosts_that_a_synchronous_setting_needs(setting, count):
     assert count_synchronous_hosts(setting) == count
 
 
-@pytest.mark.parametrize("is_new", [True, False])
-def test_three_hosts_replicate_synchronously_from_the_start_or_else_accept_the_risk(fleet, is_new):
-    add_host(fleet)
-    publish_client(fleet, "shop")
-    alone = build_file(
-        declare("shop"), server=declare("postgresql", 'topology = "leader"', role="db")
-    )
-    replicated = alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]\nh3 = ["db"]')
-    if not is_new:
+@pytest.mark.parametrize("chooses_standbys", [True, False])
+def test_standbys_need_a_choice_only_if_the_package_does_not_make_it(tmp_path, chooses_standbys):
+    with simulated_fleet(tmp_path) as fleet:
+        publish_server(fleet, "postgresql", 5432, chooses_standbys=chooses_standbys)
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        publish_client(fleet, "shop")
+        server = declare("postgresql", 'topology = "leader"', role="db")
+        alone = build_file(declare("shop"), server=server)
+        replicated = alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]')
         apply(fleet, alone, "--yes")
 
-    steps = json.loads(apply(fleet, replicated, "--yes", "--json").stdout)["steps"]
-
-    assert ("settings" in read_config(fleet, "postgresql")) == is_new
-    risks = [step["because"] for step in steps if step["act"] == "accept"]
-    assert any("synchronous_standby_names" in risk for risk in risks) != is_new
-    apply(fleet, replicated, "--dry-run")
-    apply(fleet, alone + "[role.spare]\n", "--yes")
-    assert "settings" not in read_config(fleet, "postgresql")
+        if chooses_standbys:
+            apply(fleet, replicated, "--yes")
+            assert "settings" not in read_config(fleet, "postgresql")
+        else:
+            refuse(fleet, replicated, ConflictError.exit_code, "--yes")
+            choice = '[config."postgresql.default"]\nsettings.synchronous_standby_names = ""\n'
+            apply(fleet, replicated + choice, "--yes")
 
 
 @pytest.mark.parametrize(("login", "code"), [("", 3), ('literal_password = ""', 12)])

@@ -46,6 +46,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
         disables_accounts: Whether it is a server on which a deleted account loses its login.
+        chooses_standbys: Whether it is a PostgreSQL that replicates synchronously by itself.
         can_be_durable: Whether it is a Redis server with the setting `durable`.
     """
 
@@ -61,6 +62,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_login_table: bool = False
     separates_accounts: bool = False
     disables_accounts: bool = False
+    chooses_standbys: bool = False
     can_be_durable: bool = False
 
     def without_literals(self) -> PackageNeeds:
