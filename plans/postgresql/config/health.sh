@@ -32,7 +32,7 @@ if [ -e standby.signal ] && has_leader_changed_limits; then
   fi
 fi
 if [ "$role" = leader ] && [ -e "$var/leads" ]; then
-  (flock -n 9 && update_standbys && update_slots) 9>"$var/role.lock"
+  (flock -n 9 && { update_slots; update_standbys; }) 9>"$var/role.lock"
   [ $? != 2 ] || fail "neither its followers nor other hosts can connect to this leader at $leader; check the firewalls"
 elif [ "$role" = follower ] && [ -n "$leader" ]; then
   report_conditions
