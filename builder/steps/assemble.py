@@ -58,6 +58,7 @@ from builder.steps.conda_warnings import (
 from builder.steps.hook_shell import adapt_hooks
 from builder.steps.secret_removal.private_files import remove_private_files
 from builder.steps.secret_removal.redact_copies import redact_copies
+from builder.steps.secret_removal.root_env_file import check_untracked_copy, list_stripped_files
 from builder.steps.step_cache import StepCache
 from builder.steps.template_aliases import resolve_template_aliases
 from hart.archive.compressed_parts import CompressedParts
@@ -452,7 +453,9 @@ def remove_secrets(session: Session, tree: Path) -> None:
         session.steps_text,
         excluded_dirs=build_outputs,
         kept_files=kept_files,
+        stripped=list_stripped_files(session, tree),
     )
+    check_untracked_copy(session, tree)
     if warning:
         session.reporter.warning(warning)
     if omissions := redaction.format_warning(plan.folders):

@@ -30,6 +30,7 @@ from builder.execution.sandbox.passed_variables import (
 from builder.execution.sandbox.refusals import FILE_TEST, find_tested_hidden_path
 from builder.plan.tool_caches import paths as get_cached_paths
 from builder.steps.pinned_bubblewrap import require_bubblewrap
+from builder.steps.secret_removal.root_env_file import read_public_content
 from builder.steps.step_cache import StepCache, lock_step_cache
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
@@ -224,6 +225,7 @@ def create_sandboxed_session(
         strict=session.plan.build.network is not None,
         network=network,
         on_network_attempt=on_network_attempt,
+        read_public_env=read_public_content,
     )
     return replace(
         session, sandbox=sandbox, isolation=Isolation(sandbox="bubblewrap", network=network)

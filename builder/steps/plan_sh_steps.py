@@ -77,6 +77,7 @@ from builder.steps.plan_steps import (
     clear_prefix,
     describe_sandbox_denial,
 )
+from builder.steps.secret_removal.root_env_file import read_public_content
 from hart.ident import Ident
 from hart.keys.cache import KeyCache
 from hart.root import Root
@@ -147,6 +148,7 @@ def evaluate(
                     strict=network is not None,
                     network=online,
                     on_network_attempt=request_network if network is None else lambda: None,
+                    read_public_env=read_public_content,
                 )
             base_env = build_base_environment(
                 location,

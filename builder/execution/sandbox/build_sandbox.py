@@ -23,6 +23,7 @@ from builder.execution.sandbox.launch import Sandbox
 from builder.execution.sandbox.view import (
     BUILD,
     HOME_SECRET_PATHS,
+    PUBLIC_ENV_FILE,
     Access,
     MountRequest,
     compute_mounts,
@@ -31,7 +32,7 @@ from builder.execution.sandbox.view import (
 from builder.plan.folder import FLEET_STATE_DIR, PlanPlace
 from hart.ident import Ident
 from hart.root import Root
-from steadlib.files import is_visible_dir, is_visible_path, make_dirs
+from steadlib.files import is_visible_dir, is_visible_path, make_dirs, write_atomic
 
 BUNDLED_ETC_DIR: Final = Path(__file__).parent / "etc"
 # If the build's own origin has more packages than this, only the dependencies among them are
@@ -55,13 +56,15 @@ def create_sandbox(
     strict: bool,
     network: bool,
     on_network_attempt: Callable[[], None],
+    read_public_env: Callable[[Path], bytes],
 ) -> Sandbox:
     """Create the sandbox configuration for a build.
 
     `program` is the path to bubblewrap. `ident` is the release being built, if it is known yet.
     `strict` is true if the plan declares whether it needs the network. The plan's directory is then
     read-only and the steps run as a dedicated user. `cache_names` maps paths under $src to the
-    names of their directories in `cache`.
+    names of their directories in `cache`. `read_public_env` returns what the steps may see of the
+    project's `.env` file.
     """
     host = read_host(environ.get("PATH") or HOST_PATH)
     work = directory.work
@@ -91,6 +94,10 @@ def create_sandbox(
     # A plan generated for a single build is stored outside the project.
     for path in (project, location.directory, location.context):
         project_mounts.setdefault(str(path), path)
+    if public_env := read_public_env(project / ".env"):
+        mask = directory.support_dir / PUBLIC_ENV_FILE
+        write_atomic(mask, public_env, mode=0o644, durable=False)
+        read_only[str(project / ".env")] = mask
     links = {}
     if location.is_shell and not os.path.lexists("/src"):  # Habitat's studio has the sources there.
         links["/src"] = str(location.context)

@@ -59,6 +59,7 @@ ETC_NETWORK: Final = (
 # The empty file that is mounted over hidden files. /dev/null is unsuitable because `cp -R` cannot
 # copy it.
 EMPTY_FILE: Final = "nothing"
+PUBLIC_ENV_FILE: Final = "public.env"  # The file that is mounted over a tracked `.env` file.
 # Replacement /etc files that ship with this Python package. They specify an unreachable name
 # server, so that a DNS lookup fails and is counted as an attempt to use the network.
 REPLACED_ETC: Final = ("hosts", "nsswitch.conf", "resolv.conf")
@@ -235,7 +236,8 @@ def is_under(path: str, directories: Iterable[str]) -> bool:
 
 def is_mask(mount: Mount) -> bool:
     """Return whether a mount masks the host's file or directory at that path."""
-    return mount.access is Access.EMPTY or PurePath(mount.source).name == EMPTY_FILE
+    is_masked_file = PurePath(mount.source).name in (EMPTY_FILE, PUBLIC_ENV_FILE)
+    return mount.access is Access.EMPTY or is_masked_file
 
 
 def find_mount(path: str, mounts: Iterable[Mount]) -> Mount | None:

@@ -32,7 +32,6 @@ from builder.source.folder import (
 from builder.steps.secret_removal.private_files import is_mentioned_in_plan
 from builder.steps.secret_removal.public_part import (
     extract_public_content,
-    find_env_secrets,
     has_sensitive_name,
     is_env_file,
     may_be_settings,
@@ -83,11 +82,13 @@ def redact_copies(
     *,
     excluded_dirs: Collection[Path] = (),
     kept_files: Collection[Path] = (),
+    stripped: Iterable[str] = (),
 ) -> RedactionResult:
     """Remove or rewrite the copied files in a package tree that contain secrets.
 
     `steps_text` is the source text of the build steps. `excluded_dirs` lists the application's
     directories that builds write to. `kept_files` lists files in the tree that must stay unchanged.
+    `stripped` lists the files whose secrets the sandbox has already withheld from the steps.
     """
     included = {
         path
@@ -101,12 +102,10 @@ def redact_copies(
         (path for path in files if not any(path.is_relative_to(other) for other in excluded_dirs)),
     )
     removed: set[str] = set()
-    changed: set[str] = set()
+    changed = set(stripped)
     for copy in find_possible_copies(tree, originals):
         with translate_os_errors(copy):
             data = copy.read_bytes()
-            if not data and _has_masked_secrets(application / copy.name, tracked):
-                changed.add(copy.name)
             # npm's hidden lock file has no original in the application, so it stands for itself.
             original: Path | None = copy
             if copy.name != NPM_HIDDEN_LOCK:
@@ -133,13 +132,6 @@ def redact_copies(
     return RedactionResult(tuple(sorted(removed)), tuple(sorted(changed)))
 
 
-def _has_masked_secrets(path: Path, tracked: Mapping[Path, bool]) -> bool:
-    """Return whether a tracked file has secrets, and the sandbox shows it to the steps as empty."""
-    if path.name != ".env" or not tracked.get(path) or not path.is_file():
-        return False
-    return bool(find_env_secrets(path.read_text("utf-8", "replace")))
-
-
 def index_candidate_files(application: Path, files: Iterable[Path]) -> Mapping[str, Sequence[Path]]:
     """Return the files that may contain secrets, grouped by file name."""
     candidates: dict[str, list[Path]] = defaultdict(list)
@@ -152,7 +144,7 @@ def index_candidate_files(application: Path, files: Iterable[Path]) -> Mapping[s
     return candidates
 
 
-def find_possible_copies(tree: Path, originals: Mapping[str, Sequence[Path]]) -> Iterator[Path]:
+def find_possible_copies(tree: Path, originals: Collection[str]) -> Iterator[Path]:
     """Yield the package's possible copies of application files and npm's hidden lock files."""
     # `zip` stops the walk after PLAN_FILES_MAX directories.
     for _, (base, directories, names) in zip(range(PLAN_FILES_MAX), os.walk(tree), strict=False):
