@@ -62,7 +62,11 @@ PORT_IN_ADDRESS = re.compile(r":([0-9]{1,5})(?=[/?#]|\Z)")
 # Matches the IP address of any host, and the port that a member of a group exports.
 ADDRESS_OR_PORT = re.compile(r"(?:[\w-]+\.)*sys\.ip|(?:[\w-]+\.)+cfg\.(?:[\w-]+[_-])?port")
 # Matches the variables that only a shell or a build step has. A program may expand others itself.
-SHELL_VARIABLE = re.compile(r"\$\{?(?:HOME|PWD|\w*PATH|out|src|plan_dir|pkg_\w+)\b|\$\(pkg_")
+# It also matches a command such as `$(nproc)`.
+SHELL_VARIABLE = re.compile(
+    r"\$\{?(?:HOME|PWD|\w*PATH|out|src|plan_dir|pkg_\w+)\b"
+    r"|\$\((?:pkg_|(?:cat|date|hostname|id|nproc|pwd|uname|whoami)[ )])"
+)
 # Matches a line without a comment whose punctuation already separates it from the next one.
 TERMINATED_LINE = re.compile(r"[^#]*(?:[;,{\[>]|(?<!\})\})\s*")
 DOCUMENT_NAME = re.compile(r"(?i)readme.*|.*\.(?:md|rst|adoc)")

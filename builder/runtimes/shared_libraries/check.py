@@ -1,8 +1,9 @@
 """Check that a package's interpreters and shared libraries will be found on other hosts.
 
 The build fails if the package's own command cannot start even on the build machine. A job that
-can start on no host, whatever is installed there, is a fault, because no deployment runs it. Other
-findings are advice, because many working packages contain files that are never used.
+can start on no host, whatever is installed there, is a fault, because no deployment runs it. So is
+a program or a plugin that was linked to a library which only the build has. Other findings are
+advice, because many working packages contain files that are never used.
 """
 
 from __future__ import annotations
@@ -26,13 +27,14 @@ from builder.runtimes.shared_libraries.needed_c_library import (
     read_symbol_versions,
 )
 from builder.runtimes.shared_libraries.programs import MACHINES, map_elf_file
+from builder.runtimes.shared_libraries.wheels import is_from_published_wheel
 from builder.source.folder import abbreviate_names
 from hart.installed.c_library import OLDEST_GLIBC, is_older, parse_version
 from hart.metafiles import Metadata
 from hart.runtime.processes import PROCESS_HOOK_PREFIX, get_hook_name
 from hart.target import host_target
 from steadlib.errors import BuildError
-from steadlib.files import translate_os_errors
+from steadlib.files import translate_os_errors, walk
 
 SCRIPT_MAX: Final = 1 << 16  # A longer script is not a wrapper, so only this much is read.
 PACKAGE_PATH: Final = re.compile(r"\{\{\{?\s*(?:sh\s+)?pkg\.path\s*\}?\}\}")
@@ -75,6 +77,7 @@ def check_can_run(
             missing=sorted({need.name for need in fatal_needs}),
         )
     _check_jobs(session, check, tree)
+    _check_linked_libraries(session, check, tree)
     needs = [need for file_needs in check.needs.values() for need in file_needs]
     missing = [need for need in needs if not need.is_on_build_machine]
     host_only = [need for need in needs if need.is_on_build_machine]
@@ -99,8 +102,22 @@ def _check_jobs(session: Session, check: _Check, tree: Path) -> None:
             session.reporter.fault(
                 Fault.MISSING_SOFTWARE,
                 f"the job {name} cannot start on any host; not found: "
-                f"{_describe(needs)}; {_advise(session, needs)}",
+                f"{_describe(needs)}; {_advise(session, needs)}; if the package has such a "
+                "command, write its path",
             )
+
+
+def _check_linked_libraries(session: Session, check: _Check, tree: Path) -> None:
+    if session.plan.service is None or session.target != host_target():
+        return
+    with translate_os_errors(tree):
+        needs = check.list_build_only_libraries()
+    if needs:
+        session.reporter.fault(
+            Fault.MISSING_SOFTWARE,
+            "the package needs libraries that only its build dependencies have: "
+            f"{_describe(needs)}; {_advise(session, needs)}; or remove the files that are not used",
+        )
 
 
 class _Check:
@@ -108,8 +125,14 @@ class _Check:
 
     def __init__(self, session: Session, view: InstalledView) -> None:
         self._view = view
+        self._is_cross_build = session.target != host_target()
         host_dirs = f"{session.options.environ.get('PATH', '')}:{HOST_PATH}".split(":")
         self._search_dirs = [*view.metadata.runtime_path, *filter(posixpath.isabs, host_dirs)]
+        self._build_packages = [
+            package.path
+            for package in session.dependencies.build_closure
+            if package not in session.dependencies.run_closure
+        ]
         self._commands = [
             path
             for directory in view.metadata.path
@@ -167,15 +190,20 @@ class _Check:
     def list_unmeetable_needs(self, name: str) -> list[Need]:
         """Return what a hook's program needs, and no host can have.
 
-        That is a missing or non-executable file of the package itself, or an interpreter whose name
-        ends in a carriage return. The hosts may have any other program or library.
+        That is a missing or non-executable file of the package itself, an interpreter whose name
+        ends in a carriage return, or a library that even the build machine lacks. It is also a
+        command that only the build dependencies have, or that the package has outside its PATH.
+        The hosts may have any other program or library.
         """
         view = self._view
         if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
             return []
         hook = f"{view.prefix}/hooks/{name}"
-        command = parse_command(self._read_script(hook), view.prefix)
+        script = self._read_script(hook)
+        command = parse_command(script, view.prefix)
         program = self._find_program(command)
+        if not program and self._is_misplaced(command):
+            return [Need(view.shorten(hook), command, False)]
         if not program:
             may_be_created = self._is_file(f"{view.prefix}/hooks/init")
             if may_be_created or not view.is_own(command):
@@ -185,7 +213,45 @@ class _Check:
         is_missing = view.is_own(interpreter) and not self._is_executable(interpreter)
         if is_missing or interpreter.endswith("\r"):
             return [Need(view.shorten(program), view.shorten(interpreter), False)]
-        return []
+        if not SETS_PATH.search(script) and self._is_misplaced(interpreter):
+            return [Need(view.shorten(program), interpreter, False)]
+        if self._is_cross_build or SETS_LIBRARY_PATH.search(script):
+            return []
+        return [need for need in self._list_missing(program) if need.is_library]
+
+    def list_build_only_libraries(self) -> list[Need]:
+        """Return the libraries that the package's binaries get from nowhere but build_deps.
+
+        The plugins of a published wheel do not count. Many are optional, and a compiler has their
+        libraries only by chance, as with libgomp.
+        """
+        view = self._view
+        if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
+            return []
+        return [
+            need
+            for needs in self.needs.values()
+            for need in needs
+            if need.is_library
+            and view.is_own(posixpath.join(view.prefix, need.file))
+            and not any(map(view.read_binary, view.list_system_paths(need.name)))
+            and self._is_in_build_deps(f"lib/{need.name}")
+            and not is_from_published_wheel(view.tree, need.file)
+        ]
+
+    def _is_misplaced(self, command: str) -> bool:
+        """Return whether a command that is not on PATH is in the package or in its build_deps."""
+        if not command or "/" in command or self._find_program(command):
+            return False
+        if self._is_in_build_deps(f"bin/{command}"):
+            return True
+        return any(
+            entry.name == command and self._is_executable(f"{self._view.prefix}/{name}")
+            for name, entry in walk(self._view.tree)
+        )
+
+    def _is_in_build_deps(self, name: str) -> bool:
+        return any((directory / name).exists() for directory in self._build_packages)
 
     def _list_missing_scripts(self) -> list[Need]:
         """Return the absent files that workers and jobs would run. No deployment tests a job."""

@@ -2,7 +2,8 @@
 
 - A variable of a production `.env` file is needed unless it gets a value in another way. Whether
   the code names it does not matter, because libraries and settings files read variables too.
-- A file is needed only if the application's code, a hook or a template names it outside a comment.
+- A file is needed only if a framework reads it by convention, or if the application's code, its
+  production settings, a default, a hook or a template names it outside a comment.
   Repositories often have credentials for tests and development tools.
 """
 
@@ -24,6 +25,7 @@ from builder.plan.folder import Folder
 from builder.plan.model import Service
 from builder.source.folder import abbreviate_names
 from builder.steps.secret_removal.comments import strip_code_comments, strip_template_comments
+from builder.steps.secret_removal.conventional_files import SETTINGS_PATH, is_read_by_convention
 from builder.steps.secret_removal.public_part import (
     SETTINGS_FILES,
     TOOL_CONFIG_FILES,
@@ -31,6 +33,7 @@ from builder.steps.secret_removal.public_part import (
     is_env_file,
 )
 from builder.steps.secret_removal.redact_copies import RedactionResult, advise_packaging
+from hart.config import dotenv
 from hart.config.schema import Schema
 from hart.config.secret_names import is_session_key
 from hart.template.habitat import restore
@@ -163,21 +166,58 @@ def _list_used_files(session: Session, redaction: RedactionResult, scripts: str)
     ]
     if not files:
         return []
-    code = _read_code(session)
-    return [name for name in files if _is_used(PurePosixPath(name).name, scripts, code)]
+    sources = _list_sources(session)
+    code = _read_code(session, sources)
+    settings = "\n".join([scripts, *_iter_settings(session, sources)])
+    return [
+        name
+        for name in files
+        if _is_used(PurePosixPath(name).name, settings, code)
+        or is_read_by_convention(name, _iter_uncommented(code))
+    ]
 
 
-def _read_code(session: Session) -> dict[str, str]:
-    """Return the application's source code by path, without tests and development tools."""
+def _list_sources(session: Session) -> list[str]:
+    """Return the application's files, without tests and development tools."""
     application = session.plan_location.application
     paths = walk_filtered(application, session.options.output_dirs)
-    names = (str(path.relative_to(application)) for path in paths if path.suffix in SOURCE_SUFFIXES)
-    return {
-        name: read_source_text(application / name)[0] or ""
+    names = (str(path.relative_to(application)) for path in paths)
+    return [
+        name
         for name in names
         if not (TEST_PATH.search(name) or TOOL_CODE.search(name))
         and SKIPPED_DIRECTORIES.isdisjoint(name.split("/"))
+    ]
+
+
+def _read_code(session: Session, sources: Sequence[str]) -> dict[str, str]:
+    return {
+        name: _read_source(session, name)
+        for name in sources
+        if PurePosixPath(name).suffix in SOURCE_SUFFIXES
     }
+
+
+def _read_source(session: Session, name: str) -> str:
+    return read_source_text(session.plan_location.application / name)[0] or ""
+
+
+def _iter_settings(session: Session, sources: Sequence[str]) -> Iterator[str]:
+    """Yield the text of the production settings, except for values that the deployment replaces."""
+    defaults = check_config(session.plan, session.plan_files)[0] or {}
+    provided_keys = session.options.provided_keys
+    yield from (text for key, text in iter_strings(defaults) if key not in provided_keys)
+    yield from session.plan.environment.values()
+    for name in sources:
+        if _is_production_env_file(PurePosixPath(name).name):
+            values = dotenv.read(_read_source(session, name)).values
+            yield from (text for key, text in values.items() if not session.options.sets(key))
+        elif SETTINGS_PATH.fullmatch(name):
+            yield strip_template_comments(_read_source(session, name))
+
+
+def _iter_uncommented(code: Mapping[str, str]) -> Iterator[str]:
+    return (strip_code_comments(text, PurePosixPath(path).suffix) for path, text in code.items())
 
 
 def _is_for_tools(path: str) -> bool:
@@ -188,9 +228,5 @@ def _is_for_tools(path: str) -> bool:
 
 def _is_used(name: str, scripts: str, code: Mapping[str, str]) -> bool:
     pattern = re.compile(rf"(?<![\w-]){re.escape(name)}(?![\w-]|\.\w)")
-    texts = (
-        strip_code_comments(text, PurePosixPath(path).suffix)
-        for path, text in code.items()
-        if name in text
-    )
+    texts = _iter_uncommented({path: text for path, text in code.items() if name in text})
     return bool(pattern.search(scripts)) or any(map(pattern.search, texts))

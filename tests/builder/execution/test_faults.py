@@ -76,6 +76,7 @@ def deploy(tmp_path, capsys):
         (SERVICE, {"default_dot_toml": 'path = "{{pkg.svc_data_path}}/a"\n'}, True),
         (SERVICE + '[environment.set]\nCACHE = "$HOME/cache"\n', {}, True),
         (SERVICE + '[process.report]\nrun = "sleep 1 &"\nevery = "1h"\n', {}, True),
+        (SERVICE + '[environment.set]\nWORKERS = "$(nproc)"\n', {}, True),
         (SERVICE + '[environment.set]\nLOG_FORMAT = "$remote_addr"\n', {}, False),
         (SERVICE, {"Config__a": ""}, False),
         ('[service]\nrun = "exec sleep {{cfg.time}}"\n', {"default_dot_toml": 'time = "9"'}, False),
@@ -119,6 +120,7 @@ def test_the_ready_made_plans_and_the_examples_have_no_mistakes():
     [
         ("{{pkg.path}}/app/report", "/bin/sh\r", True),
         ("{{pkg.path}}/app/plan.toml", "/bin/sh", True),  # This file is not executable.
+        ("report", "/bin/sh", True),  # The package has this command, but not on its PATH.
         ("sleep 1", "/bin/sh\r", False),
         # The hosts may have these programs, whether or not the build machine does.
         ("only-on-hosts renew", "/bin/sh", False),
@@ -175,6 +177,32 @@ def test_an_omitted_file_is_refused_if_the_code_uses_it(deploy, files, is_fault)
     assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
 
 
+TOKEN_SETTING = '{"token": "ghp_' + "a1B2c3" * 6 + '"}'
+STREAMLIT_SECRETS = {"_dot_streamlit__secrets_dot_toml": 'mail = "abc123def"'}
+NAMED_KEY = {"sign_dot_pem": KEY, "_dot_env": "SIGNER=./sign.pem"}
+SPRING_SETTINGS = "src__main__resources__application_dot_properties"
+
+
+@pytest.mark.parametrize(
+    ("files", "keys", "is_fault"),
+    [
+        ({"config__production_dot_json": TOKEN_SETTING}, (), True),
+        ({"config__development_dot_json": TOKEN_SETTING}, (), False),
+        ({**STREAMLIT_SECRETS, "app_dot_py": 'st.secrets["mail"]'}, (), True),
+        ({**STREAMLIT_SECRETS, "app_dot_py": "# st.secrets"}, (), False),
+        ({"config__secrets_dot_yml": "test:\n  secret_key_base: abc123def\n"}, (), False),
+        (NAMED_KEY, (), True),
+        (NAMED_KEY, ("env.SIGNER",), False),
+        ({"sign_dot_pem": KEY, "default_dot_toml": 'signer = "app/sign.pem"'}, (), True),
+        ({"sign_dot_pem": KEY, SPRING_SETTINGS: "signer=file:sign.pem"}, (), True),
+        ({"sign_dot_pem": KEY, SPRING_SETTINGS: "#signer=file:sign.pem"}, (), False),
+    ],
+)
+def test_an_omitted_file_is_refused_if_a_framework_reads_it(deploy, files, keys, is_fault):
+    fault = deploy(PACKAGE + SERVICE + COPY, files, provided_keys=keys)
+    assert fault == (Fault.OMITTED_SECRETS if is_fault else "")
+
+
 MAIL = {"_dot_env": "MAIL_TOKEN=abc123def"}
 SESSION = {"_dot_env": "SECRET_KEY=abc123def"}
 MASTER_KEY = {"config__master_dot_key": "a" * 32, "app_dot_rb": "# or in config/master.key."}
@@ -209,6 +237,42 @@ def test_an_omitted_variable_is_refused_unless_it_gets_a_value(deploy, text, fil
 def test_an_omitted_variable_of_a_shell_plan_is_refused(deploy):
     plan = SHELL_PLAN + 'do_install() { cp -R "$PLAN_CONTEXT" "$pkg_prefix/app"; }\n'
     assert deploy(plan, MAIL, file="plan.sh") == Fault.OMITTED_SECRETS
+
+
+@pytest.mark.parametrize("plan_dir", [".", "habitat", "services/web/habitat"])
+@pytest.mark.parametrize("secret", ["", "MAIL_TOKEN=abc123def\n"])
+def test_a_shell_plan_gets_the_public_values_of_a_tracked_env_file(tmp_path, plan_dir, secret):
+    """The steps can read the values too, and a comment that names the file exposes no secret."""
+    workshop, project = Workshop(tmp_path), tmp_path / "shop"
+    steps = f"""# The program reads .env.
+    do_install() {{ cp -R {project} "$pkg_prefix/app"; cat {project}/.e* >"$pkg_prefix/seen"; }}
+    """
+    directory = workshop.plan(SHELL_PLAN + steps, name=f"shop/{plan_dir}", file="plan.sh")
+    (project / ".env").write_text(f"GREETING=hello\n{secret}")
+    track_files(project)
+    reporter = Reporter(refused_faults=list(Fault))
+    if secret:
+        with pytest.raises(BuildError) as refusal:
+            build(directory, workshop.options, reporter)
+        assert refusal.value.data["fault"] == Fault.OMITTED_SECRETS
+    options = replace(workshop.options, provided_keys=("env.MAIL_TOKEN",))
+    package = workshop.install(build(directory, options, reporter)).path
+    assert (package / "app/.env").read_text() == "GREETING=hello\n"
+    assert (package / "seen").read_text() == "GREETING=hello\n"
+
+
+@pytest.mark.parametrize(
+    ("step", "is_fault"),
+    [
+        ('cp "$PLAN_CONTEXT/.env" "$pkg_prefix"', True),
+        ('cp -R "$PLAN_CONTEXT" "$pkg_prefix/app"', False),
+        ('cp /dev/null "$pkg_prefix/.env"', False),
+    ],
+)
+def test_a_step_that_asks_for_an_untracked_env_file_is_refused(deploy, step, is_fault):
+    files = {"_dot_env": "GREETING=hello\n", "_dot_gitignore": ".env\n"}
+    fault = deploy(SHELL_PLAN + f"do_install() {{ {step}; }}\n", files, file="plan.sh")
+    assert fault == (Fault.MISSING_FILES if is_fault else "")
 
 
 @pytest.mark.parametrize(

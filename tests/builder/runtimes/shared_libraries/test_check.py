@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from builder.build import Built
+from builder.build import Built, build
+from builder.execution.faults import Fault
 from builder.execution.reporter import Reporter
 from builder.runtimes.shared_libraries import check
 from steadlib.errors import BuildError
@@ -156,6 +157,50 @@ def test_only_runtime_dependencies_supply_libraries(workshop, warnings, key, war
     steps = f"program $rpath{library.path}/lib"
     workshop.build(write_plan(workshop, steps, f'{key} = ["acme/outer"]'))
     assert ["libouter.so" in text for text in warnings] == [True] * warning_count
+
+
+def find_fault(workshop: Workshop, plan: Path) -> str:
+    try:
+        build(plan, workshop.options, Reporter(refused_faults=list(Fault)))
+    except BuildError as error:
+        return str(error.data["fault"])
+    return ""
+
+
+@pytest.mark.parametrize(
+    ("key", "wheel_tag", "is_fault"),
+    [
+        ("build_deps", "linux_x86_64", True),
+        ("deps", "linux_x86_64", False),
+        ("build_deps", "manylinux_2_28_x86_64", False),
+        ("", "linux_x86_64", False),  # Nothing suggests that the plugin is used.
+    ],
+)
+def test_a_plugin_that_needs_build_deps_is_a_fault(workshop, key, wheel_tag, is_fault) -> None:
+    workshop.install(workshop.build(write_plan(workshop, "libraries", name="outer")))
+    steps = f"""
+        libraries; mv lib/libouter.so lib/plugin.so; rm lib/libinner.so; mkdir lib/a.dist-info
+        echo {wheel_tag} >lib/a.dist-info/WHEEL; echo plugin.so,, >lib/a.dist-info/RECORD
+    """
+    dependency = f'{key} = ["acme/outer"]\n' if key else ""
+    plan = write_plan(workshop, steps, f'{dependency}[service]\nrun = "sleep 9"')
+    assert find_fault(workshop, plan) == (Fault.MISSING_SOFTWARE if is_fault else "")
+
+
+@pytest.mark.parametrize(("options", "is_fault"), [("", True), ("$rpath$lib", False)])
+def test_a_job_without_its_library_is_a_fault(workshop, options, is_fault) -> None:
+    plan = write_plan(workshop, f"libraries; program {options}", JOB + 'run = "app"')
+    assert find_fault(workshop, plan) == (Fault.MISSING_SOFTWARE if is_fault else "")
+
+
+@pytest.mark.parametrize("command", ["exporter", "report"])
+@pytest.mark.parametrize(("key", "is_fault"), [("build_deps", True), ("deps", False)])
+def test_a_job_that_needs_build_deps_is_a_fault(workshop, command, key, is_fault) -> None:
+    tool = write_plan(workshop, "script exporter '#!/bin/sh'", name="exporter")
+    workshop.install(workshop.build(tool))
+    settings = f'{key} = ["acme/exporter"]\n{JOB}run = "{command}"'
+    plan = write_plan(workshop, "script report '#!/usr/bin/env exporter'", settings)
+    assert find_fault(workshop, plan) == (Fault.MISSING_SOFTWARE if is_fault else "")
 
 
 def test_an_interpreter_of_the_build_machine_is_a_warning(workshop, warnings) -> None:
