@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from builder.execution.faults import Fault
 from hart.ident import Ident
 from hart.target import host_target
 from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
@@ -37,6 +38,7 @@ from stead.fleet.records import (
     read_records,
     update_records,
 )
+from stead.fleet.refusals import refuse_all
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.steps import Step
 from steadlib.cli.console import say
@@ -151,6 +153,7 @@ class ReleaseFinder:
             cause = f"is not a service with a plan{did_you_mean(name, fleet.plans)}"
             raise UsageError(f"--rebuild {name}", cause)
         recorded = {name: self._find_recorded(name) for name in sorted(fleet.plans)}
+        refuse_all(self._find_altered_values())
         # The depot must also keep what runs now: `running` without a plan, and `previous` with one.
         running = dict(self._list_running_releases())
         candidates = [build.release for build in recorded.values() if build is not None]
@@ -181,6 +184,16 @@ class ReleaseFinder:
             notes=tuple(self._notes),
             drift=tuple(self._drift),
         )
+
+    def _find_altered_values(self) -> Iterator[SteadError]:
+        """Check the hooks of each plan.sh. A pinned release has no sources, and is left out."""
+        shell_plans = [name for name, item in self._sources.items() if item.is_built_in_place]
+        if not shell_plans or not {Fault.PLAN_MISTAKES, "all"}.isdisjoint(self._options.accepted):
+            return
+        from stead.fleet.packages.hook_values import find_altered_values  # This loads the builder.
+
+        for name in shell_plans:
+            yield from find_altered_values(self._fleet, name, self._choose_target(name))
 
     # --- What the fleet has
 

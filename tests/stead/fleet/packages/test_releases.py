@@ -5,7 +5,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.keys.format import generate_signing_pair
-from stead.fleet.packages import building, sources
+from stead.fleet.packages import building, hook_values, sources
 from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
 from stead.fleet.records import DeployerKey, Records
@@ -33,6 +33,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     job.open_builder.return_value.build_application.return_value = second_release
     job.read_result.return_value = MagicMock(), {}
     monkeypatch.setattr(building, "BuildJob", lambda *_: job)
+    monkeypatch.setattr(hook_values, "find_altered_values", lambda *_: [])
     readings = [Sources(files=files, settings={}, is_built_in_place=True) for files in states]
     monkeypatch.setattr(sources, "read_sources", MagicMock(side_effect=readings))
     fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
@@ -110,6 +111,7 @@ def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, 
         for files in (built_with, present)
     )
     monkeypatch.setattr(sources, "read_sources", lambda *_: now)
+    monkeypatch.setattr(hook_values, "find_altered_values", lambda *_: [])
     fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=())
     state, ring = MagicMock(), MagicMock()
     build = Build(
