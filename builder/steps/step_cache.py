@@ -13,6 +13,7 @@ from __future__ import annotations
 import fcntl
 import mmap
 import os
+import re
 import tomllib
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
@@ -36,6 +37,8 @@ CONTENT_INDEXED_PATHS: Final = (".next/cache",)
 PACKAGING_INPUTS: Final = ("release", "signing key", "compression", "formats", "purpose")
 # These inputs describe the application's own code, which third-party crates do not depend on.
 APPLICATION_INPUTS: Final = ("package", "list of source files", "Git state")
+# Cargo keeps a crate's output in CRATE/HASH, or in CRATE-HASH in its older layout.
+CARGO_HASH: Final = re.compile(r"-[0-9a-f]{16}\Z")
 
 
 class CacheState(msgspec.Struct, frozen=True):
@@ -207,7 +210,7 @@ def _keep_only_crates(directory: Path, crates: Collection[str]) -> None:
         if entry.is_symlink() or not entry.is_dir():
             remove(entry)
         elif directory.name in (".fingerprint", "build"):
-            if entry.name.rpartition("-")[0] not in crates:  # The name is CRATE-HASH.
+            if CARGO_HASH.sub("", entry.name) not in crates:
                 remove(entry)
         elif entry.name != "deps":
             _keep_only_crates(entry, crates)

@@ -9,6 +9,7 @@ import pytest
 
 from builder.source.scheme import FetchContext
 from builder.steps.pin import create_lock
+from builder.steps.step_cache import _keep_only_crates
 from steadlib.errors import BuildError
 from tests.support.builder.workshop import RELEASE, Workshop
 
@@ -172,6 +173,14 @@ def test_cargo_recompiles_the_application_but_not_its_dependencies(real_project)
     main = 'fn main() { println!("WORD"); }'
     log = switch_sources(project, "src/main.rs", main, run_app, compile_message="Compiling app")
     assert "Compiling itoa" not in log
+
+
+def test_a_local_crate_is_not_mistaken_for_a_dependency_with_a_shorter_name(tmp_path):
+    for name in ("serde", "serde-0123456789abcdef", "serde-shop"):
+        (tmp_path / "release/build" / name).mkdir(parents=True)
+    _keep_only_crates(tmp_path, {"serde"})
+    kept = {path.name for path in (tmp_path / "release/build").iterdir()}
+    assert kept == {"serde", "serde-0123456789abcdef"}
 
 
 @real_toolchain("cmake")
