@@ -50,7 +50,8 @@ def test_package_uses_its_bundled_interpreter(tmp_path: Path) -> None:
         **package.metadata.runtime_environment,
     }
     code = (
-        "import ssl, sqlite3, sys, waitress; print(sys.prefix, waitress.__file__, ssl.__cached__)"
+        "import ssl, sqlite3, sys, waitress; "
+        "print(sys.prefix, waitress.__file__, ssl.__spec__.cached)"
     )
     paths = subprocess.run(
         [
