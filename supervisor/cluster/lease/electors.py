@@ -137,7 +137,7 @@ class Electors(HostPart):
         if leases.leader(group) is not None or ring.departure_reason or self._host.shutdown_reason:
             return
         plan = plan_recovery(leases, group)
-        if plan is None or measure_wait_s(leases, plan):
+        if plan is None or leases.has_quorum(group) or measure_wait_s(leases, plan):
             return
         if not is_automatic_writer(leases, group, plan) or clock.now() < self._next_query_at:
             return
@@ -151,4 +151,4 @@ class Electors(HostPart):
         await ring.recheck_missing_hosts(waits_for_launching=True)
         if not ring.missing_instances_reason and plan == plan_recovery(leases, group):
             self._next_query_at = 0.0
-            await recover(leases, group, plan, is_requested=False, is_data_lost=not volume_count)
+            await recover(leases, group, plan, is_requested=False)
