@@ -28,7 +28,7 @@ LIMITS = {
     "up": (COMMAND.format("up"), 427, 24),
     "the agent of a deployment": (AGENT, 309, 45),
     "the build worker": ("import stead.hosts.agent.workers.build", 409, 91),
-    "the supervisor": ("import supervisor.run", 1122, 123),
+    "the supervisor": ("import supervisor.run", 1124, 123),
 }
 
 

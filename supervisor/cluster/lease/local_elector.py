@@ -12,7 +12,6 @@ from random import Random
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from steadlib.errors import FormatError, InputError, SteadError, StorageError
 from steadlib.files import is_out_of_space, make_dirs, read_optional, write_atomic
@@ -110,9 +109,7 @@ class LocalElector:
         """Continue with a previous supervisor's state, unless the host has promised more since."""
         if self.lease.state.promised != paused.state.promised:
             return False
-        note = self.lease.note
         self.lease.resume(paused)
-        self.lease.state = replace(paused.state, note=note)
         self.published, self.held_token = paused.state, self.lease.get_held_token(clock.now())
         return True
 
