@@ -11,8 +11,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hart.archive.archive_index import ArchiveIndex
-from hart.archive.extract import read_metafiles
+from hart.archive.extract import open_archive, read_metafiles
+from hart.archive.members import DEFAULT
 from hart.artifact import Header, read_header
+from hart.ident import Ident
 from hart.metafiles import Metadata, parse
 from steadlib.files import open_regular
 
@@ -50,3 +52,14 @@ def read_artifact(path: Path) -> Artifact:
         return Artifact(
             header=header, metadata=metadata, path=path, size=os.fstat(stream.fileno()).st_size
         )
+
+
+def read_small_file(path: Path, release: Ident, name: str) -> bytes | None:
+    """Return the first piece of a file in an artifact, or None if its release has no such file."""
+    with open_regular(path) as stream:
+        read_header(stream, thing=str(path))
+        reader = open_archive(stream, DEFAULT, thing=str(path))
+        for member in reader:
+            if member.name.endswith(f"hab/pkgs/{release}/{name}"):
+                return bytes(next(iter(reader.content()), b""))
+    return None

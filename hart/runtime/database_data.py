@@ -23,6 +23,7 @@ SERVER_NAMES: Final = frozenset({"postgresql", "redis"})
 # This file names the collation library in a PostgreSQL package, and in the data that it creates.
 # Packages and data from Debian have none.
 COLLATION_FILE: Final = "STEAD_COLLATION"
+UNRECORDED_COLLATION: Final = "unrecorded"  # Hosts report this for a package without that file.
 # This file lists the added extensions, in the same two places.
 EXTENSIONS_FILE: Final = "STEAD_EXTENSIONS"
 # A file with this prefix and a major version allows that version of Redis to convert the data.

@@ -16,13 +16,14 @@ from supervisor.features.fleet.planning_messages import (
     CheckDepot,
     CheckGroups,
     InspectRing,
+    ReadCollation,
     ReadNeeds,
 )
 from supervisor.model.messages.ring import GetRingStatus, ListMembers
 
 QUERIES: Final = (
     *(GetRingStatus, ListMembers, GetFleet, InspectRing),
-    *(CheckDepot, CheckGroups, ReadNeeds, ListCertificates),
+    *(CheckDepot, CheckGroups, ReadCollation, ReadNeeds, ListCertificates),
 )
 
 

@@ -14,7 +14,8 @@ accepts. Release 1 rejects the draft and release 2 passes, so the verdict names 
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -44,13 +45,19 @@ from supervisor.features.fleet.core.releases import (
 from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup, compare_edit
 from supervisor.features.fleet.package_needs import read_needs
-from supervisor.features.fleet.planning_messages import CheckGroups, GroupVerdict, ReadNeeds
+from supervisor.features.fleet.planning_messages import (
+    CheckGroups,
+    GroupVerdict,
+    ReadCollation,
+    ReadNeeds,
+)
 from supervisor.features.fleet.release_settings import ReleaseSettings, reject_draft
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.model.template_rendering.release import refuse_non_finite
+from supervisor.service.depot.depot_access import Depots
 
 
 @handler()
@@ -76,6 +83,26 @@ async def list_needs(
         if (release := await GroupCheck(view, name, request).find_likely_release()) is not None:
             needs[ServiceGroup.parse(name).service] = read_needs(release)
     return needs
+
+
+@contextmanager
+def open_trial_depots(
+    host: Host, request: CheckGroups | ReadCollation | ReadNeeds
+) -> Iterator[tuple[Depots, KeyCache, Path]]:
+    """Yield the depots and the keys of a request, and a directory for downloads."""
+    depots = host.depots
+    if request.depot_authority:
+        depots = depots.with_declared(request.depot_url, request.depot_authority)
+    with TemporaryDirectory(prefix="stead-check-") as directory:
+        # A temporary cache verifies the package, so this host does not trust the file's keys.
+        keys = KeyCache(Path(directory, "keys"))
+        for entry in depots.keys.list():
+            if entry.kind is KeyKind.SIGNING_PUBLIC:
+                with suppress(SteadError):
+                    keys.store(depots.keys.public(entry.key))
+        for text in request.origin_keys:
+            keys.store(parse_key(text))
+        yield depots, keys, Path(directory)
 
 
 class GroupCheck:
@@ -240,20 +267,10 @@ class GroupCheck:
         return metadata
 
     async def _download_package(self, ident: Ident) -> Metadata:
-        depots, spec = self._host.depots, self._spec or ServiceSpec(ident=ident)
-        if self._request.depot_authority:
-            depots = depots.with_declared(self._request.depot_url, self._request.depot_authority)
-        with TemporaryDirectory(prefix="stead-check-") as directory:
-            # A temporary cache verifies the package, so this host does not trust the file's keys.
-            keys = KeyCache(Path(directory, "keys"))
-            for entry in depots.keys.list():
-                if entry.kind is KeyKind.SIGNING_PUBLIC:
-                    with suppress(SteadError):
-                        keys.store(depots.keys.public(entry.key))
-            for text in self._request.origin_keys:
-                keys.store(parse_key(text))
+        spec = self._spec or ServiceSpec(ident=ident)
+        with open_trial_depots(self._host, self._request) as (depots, keys, scratch):
             url = spec.url or self._request.depot_url or None
-            return await depots.fetch_metadata(url, ident, spec.channel, keys, Path(directory))
+            return await depots.fetch_metadata(url, ident, spec.channel, keys, scratch)
 
     # --- Validating against a release
 

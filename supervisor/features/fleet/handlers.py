@@ -23,6 +23,7 @@ from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
 from supervisor.features.fleet import (  # noqa: F401
+    collation,
     depot_token,
     drift,
     group_checks,

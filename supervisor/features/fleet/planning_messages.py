@@ -129,6 +129,16 @@ class ReadNeeds(Request[dict[str, PackageNeeds]], tag="fleet needs"):
     origin_keys: tuple[str, ...] = ()
 
 
+class ReadCollation(Request[str], tag="fleet collation"):
+    """Return the collation library of a PostgreSQL release that is installed or in the depot."""
+
+    required_role = OperatorRole.ADMINISTER
+    release: str
+    depot_url: str = ""
+    depot_authority: str = ""
+    origin_keys: tuple[str, ...] = ()
+
+
 class CheckDepot(Request[list[str]], tag="fleet depot"):
     """Return those of the releases that a depot lacks. An empty `url` means the host's own."""
 

@@ -42,6 +42,7 @@ from hart.installed.ownership import open_downloads
 from hart.installed.tree import InstalledPackage, InstalledTree, install_hooks_due
 from hart.keys.cache import KeyCache
 from hart.metafiles import Metadata
+from hart.package import read_small_file
 from hart.target import host_target
 from steadlib.background import import_in_thread, run_in_thread
 from steadlib.cli.console import warn
@@ -232,6 +233,16 @@ class Depots:
                 ident = head
             artifacts = Artifacts(depot, scratch, keys, target, silent, trust_depot_keys=False)
             return (await artifacts.obtain(ident)).metadata
+
+    async def fetch_file(
+        self, url: str | None, release: Ident, name: str, keys: KeyCache, scratch: Path
+    ) -> bytes | None:
+        """Like `fetch_metadata`, but return a small file, or None if the release lacks it."""
+        target = str(host_target())
+        async with self._open_client(url, timeout_s=DEPOT_READ_S) as depot:
+            artifacts = Artifacts(depot, scratch, keys, target, silent, trust_depot_keys=False)
+            archive = (await artifacts.obtain(release)).path
+        return await asyncio.to_thread(read_small_file, archive, release, name)
 
     async def has_release(self, url: str | None, release: Ident) -> bool:
         """Return whether the depot has the release in any channel.

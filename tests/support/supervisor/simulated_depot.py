@@ -77,6 +77,13 @@ class SimulatedDepots(Depots):
         package = await SimulatedDepots(depots, self._depot).install(url, ident, channel=channel)
         return package.metadata
 
+    async def fetch_file(
+        self, url: str | None, release: Ident, name: str, keys: KeyCache, scratch: Path
+    ) -> bytes | None:
+        await self.fetch_metadata(url, release, "stable", keys, scratch)
+        text = self._depot.files[str(release)].get(name)
+        return None if text is None else text.encode()
+
     async def has_release(self, url: str | None, release: Ident) -> bool:
         self._depot.head(release, "stable")  # This raises if the depot is unreachable.
         return str(release) in self._depot.files
