@@ -43,6 +43,7 @@ from stead.fleet.implied.routes import imply_routes, split_proxy_settings
 from stead.fleet.implied.settings import Implied, Inputs, combine
 from stead.fleet.implied.standbys import (
     find_replication_lines,
+    keep_synchronous_commits,
     refuse_early_standbys,
     refuse_missing_standbys,
 )
@@ -118,6 +119,7 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
             *imply_databases(inputs, clients),
             *imply_durability(inputs),
             *imply_etcd_passwords(inputs),
+            *keep_synchronous_commits(inputs),
             *imply_own_secrets(inputs, secret_names),
             *(inputs.offer(name, {PORT: port}) for name, port in ports.items()),
             proxy_settings,

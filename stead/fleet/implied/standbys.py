@@ -2,7 +2,8 @@
 
 With *synchronous* replication, a commit is acknowledged once a standby has it too, so a failover
 loses none. The package arranges that by itself. A release of the shipped plan that does not is
-built again, and any other such release needs a choice in the file.
+built again, and any other such release needs a choice in the file. A group that is synchronous
+stays so if it keeps or gets such a release, as it can with a rollback or a promotion.
 """
 
 from __future__ import annotations
@@ -11,14 +12,17 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from hart.ident import Ident
 from hart.runtime.postgresql_variant import POSTGRESQL, parse_plan_name
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.configuration import read_config
+from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.implied.logins import is_server
-from stead.fleet.implied.settings import Inputs
+from stead.fleet.implied.settings import Implied, Inputs
 from stead.fleet.placement import place_services
 from stead.fleet.ring import RingState
 from stead.missing_lines import MissingLine
 from steadlib.errors import ConflictError
+from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
 
@@ -27,6 +31,30 @@ SETTING: Final = ".".join(SYNCHRONOUS_KEY)
 ONE_STANDBY: Final = "ANY 1 (*)"
 # This matches `*`, `2 (*)` and `ANY 1 (*)`.
 ANY_STANDBYS: Final = re.compile(r"(?i)\*|(?:any|first)? *(?P<count>[0-9]{1,4}) *\( *\* *\)")
+
+
+def keep_synchronous_commits(inputs: Inputs) -> Iterator[Implied]:
+    """Imply the setting for each synchronous group whose next release may depend on it."""
+    for name in inputs.fleet.services:
+        if name in inputs.needs and not is_server(inputs, name, POSTGRESQL):
+            continue
+        earlier = inputs.state.fleet.declaration.needs.get(name)
+        stored = inputs.read_stored(name, SYNCHRONOUS_KEY)
+        has_chosen_standbys = stored is None and earlier is not None and earlier.chooses_standbys
+        is_synchronous = bool(stored) or has_chosen_standbys
+        if not is_synchronous or _is_sure_to_choose_standbys(inputs, name):
+            continue
+        if _has_standbys(inputs.fleet, name) and _count_hosts(inputs, name) != 1:
+            yield inputs.offer(name, {SYNCHRONOUS_KEY: ONE_STANDBY})
+
+
+def _is_sure_to_choose_standbys(inputs: Inputs, name: str) -> bool:
+    """Judge a service's next release. If that is unreadable, its needs are an earlier one's."""
+    ident, needs = inputs.fleet.services[name].spec.ident, inputs.needs.get(name)
+    chooses_standbys = needs is not None and needs.chooses_standbys
+    if ident.version == UNBUILT_VERSION:  # Only a dry run gets here with a plan that is not built.
+        return chooses_standbys or inputs.fleet.plans[name].is_shipped
+    return needs is not None and chooses_standbys and Ident.parse(needs.release).satisfies(ident)
 
 
 def find_replication_lines(inputs: Inputs) -> Iterator[MissingLine]:
@@ -50,6 +78,22 @@ def needs_synchronous_release(fleet: FleetFile, state: RingState, name: str) -> 
     needs = state.fleet.declaration.needs.get(name)
     is_postgresql = parse_plan_name(fleet.plans[name].text) is not None
     return is_postgresql and _has_standbys(fleet, name) and not (needs and needs.chooses_standbys)
+
+
+def refuse_asynchronous_promotion(
+    fleet: FleetFile, state: RingState, name: str, release: str, environment: str
+) -> None:
+    """Refuse an older plan's release if taking it would keep an unsafe group from a rebuild."""
+    group, needs = fleet.services[name].spec.service_group, state.fleet.declaration.needs.get(name)
+    configs = (fleet.desired.config.get(group, {}), read_config(state.get_group(group)))
+    has_setting = any(get_path(config, SYNCHRONOUS_KEY) is not None for config in configs)
+    keeps_release = needs is not None and needs.release == release
+    if keeps_release and not has_setting and needs_synchronous_release(fleet, state, name):
+        raise ConflictError(
+            f"release {release}",
+            f"can lose commits in a failover of {name}",
+            next=f"apply the file to {environment} with --rebuild {name}, and try again",
+        )
 
 
 def _has_standbys(fleet: FleetFile, name: str) -> bool:
