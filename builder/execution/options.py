@@ -66,6 +66,8 @@ class Options:
     provided_keys: tuple[str, ...] = ()  # The configuration keys that the deployment sets.
     service_group: str = ""  # The group that a fleet runs the package in, for use in messages.
     generates_secrets: bool = False  # Whether the deployment generates keys such as SECRET_KEY.
+    # The dependencies, such as `conda:icu/78`, that restrict the build of PostgreSQL's plan.
+    held_packages: tuple[str, ...] = ()
     compression: int | None = None  # None selects each format's default.
     formats: tuple[PackageFormat, ...] = (PackageFormat.HABITAT, PackageFormat.STEAD)
     uses_plan_format: bool = False  # Whether the plan's `format` chooses among several `formats`.

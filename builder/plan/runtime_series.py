@@ -62,3 +62,8 @@ def choose_versions(name: str, requirement: str | None) -> str | None:
     else:
         preferred = [first, series] if is_pinned else [first]
     return ",".join(dict.fromkeys((*preferred, *others)))
+
+
+def hold_icu(version: str) -> str:
+    """Return the dependency that holds the collation library ICU in a version's major version."""
+    return f"conda:icu/{version.partition('.')[0]}"

@@ -234,6 +234,7 @@ class Builder:
             refused_faults=self._source.refused_faults,
             provided_keys=self._source.provided_keys,
             service_group=self._source.service_group,
+            held_packages=self._source.held_packages,
         )
         return self._call_build(request)
 

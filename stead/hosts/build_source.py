@@ -25,6 +25,7 @@ class BuildSource(Struct, frozen=True, kw_only=True):
         provided_keys: The configuration keys that the deployment sets.
         service_group: The group that a fleet runs the package in, for use in messages.
         ignored_sources: The files that the steps can package although Git ignores them.
+        held_packages: The dependencies that keep the collation library of a running PostgreSQL.
     """
 
     origin: str
@@ -42,3 +43,4 @@ class BuildSource(Struct, frozen=True, kw_only=True):
     provided_keys: tuple[str, ...] = ()
     service_group: str = ""
     ignored_sources: tuple[str, ...] = ()
+    held_packages: tuple[str, ...] = ()

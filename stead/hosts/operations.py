@@ -149,6 +149,7 @@ class BuildPackage(Operation[str], tag="build_package"):
     refused_faults: tuple[str, ...] = ()
     provided_keys: tuple[str, ...] = ()
     service_group: str = ""
+    held_packages: tuple[str, ...] = ()
 
 
 class ProbeBuilder(Operation[BuilderFacts], tag="probe_builder"):

@@ -20,7 +20,7 @@ from builder.conda.core.environment import LockedPackage
 from builder.conda.refresh import describe_updates
 from builder.execution.options import Options
 from builder.plan.accepted_version import INCLUDED_ORIGIN, parse_version, satisfies
-from builder.plan.runtime_series import DATABASE_PACKAGES, ONE_NUMBER_SERIES, get_series
+from builder.plan.runtime_series import DATABASE_PACKAGES, ONE_NUMBER_SERIES, get_series, hold_icu
 from builder.runtimes.included import provide
 from builder.runtimes.included.conda_program import solve_program
 from builder.runtimes.included.versions import Program, choose_program_version
@@ -194,9 +194,7 @@ def find_replaced_file(paths: Iterable[str], built_at: float) -> str:
 def list_held_packages(conda_files: Iterable[str]) -> list[str]:
     """Return the dependency that holds ICU in its major version, if the files contain it."""
     packages = (LockedPackage(file, "") for file in conda_files)
-    return [
-        f"conda:icu/{entry.version.partition('.')[0]}" for entry in packages if entry.name == "icu"
-    ]
+    return [hold_icu(entry.version) for entry in packages if entry.name == "icu"]
 
 
 def list_extensions(conda_files: Iterable[str]) -> frozenset[str]:

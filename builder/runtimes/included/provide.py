@@ -195,9 +195,16 @@ def solve_postgresql(variant: Variant, options: Options, report: Callable[[str],
     context = replace(build_fetch_context(options, PLANS / POSTGRESQL), report=report)
     template = (context.plan_dir / "plan.toml").read_text("utf-8")
     version = str(variant.version or DEFAULT_SERIES[POSTGRESQL])
+    held = options.held_packages
     try:
-        program = solve_program(template, version, context, extensions=variant.extensions)
+        program = solve_program(template, version, context, held, variant.extensions)
     except (ConflictError, NotFoundError) as error:
+        if held:
+            raise ConflictError(
+                str(variant),
+                f"is not available with {', '.join(held)}, which its indexes need: {error}",
+                next="remove any new extension from its plan, or name a later major version",
+            ) from error
         raise NotFoundError(
             str(variant),
             f"is not available: {error}",

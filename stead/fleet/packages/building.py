@@ -44,6 +44,7 @@ class BuildJob(Struct, frozen=True):
     service: str
     target: str
     hosts: Mapping[str, HostSystem]
+    held_packages: tuple[str, ...] = ()
 
     def open_builder(
         self, accepted: Sequence[str], ignored_sources: Iterable[str], *, sandbox: bool
@@ -74,6 +75,7 @@ class BuildJob(Struct, frozen=True):
             provided_keys=tuple(self._list_provided_keys()),
             service_group=str(fleet.services[self.service].spec.service_group),
             ignored_sources=tuple(name for name in ignored_sources if not name.startswith("../")),
+            held_packages=self.held_packages,
             check_plan=partial(
                 require_answers,
                 directory,

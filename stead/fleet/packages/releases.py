@@ -8,6 +8,8 @@ For each plan, the first of these applies:
    backup has them.
 4. The plan is built.
 
+A running PostgreSQL keeps its collation library in each case (see collation.py).
+
 Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
 A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
 
@@ -30,7 +32,14 @@ from hart.ident import Ident
 from hart.target import host_target
 from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
 from stead.fleet.implied.durability import needs_durable_release
-from stead.fleet.implied.standbys import needs_synchronous_release
+from stead.fleet.implied.standbys import needs_synchronous_release, refuse_asynchronous_promotion
+from stead.fleet.packages.collation import (
+    Server,
+    build_change_error,
+    fetch_collation,
+    find_server,
+    list_holds,
+)
 from stead.fleet.packages.site import HostAccess, Site
 from stead.fleet.records import (
     DeployerKey,
@@ -49,7 +58,7 @@ from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Build
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.core.state import HostSystem
-from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.features.fleet.planning_messages import CheckDepot, ReadCollation
 
 if TYPE_CHECKING:
     from stead.fleet.packages.sources import Sources
@@ -144,6 +153,7 @@ class ReleaseFinder:
         self._notes: list[str] = []
         self._drift: list[str] = []
         self._missing: set[str] = set()  # The releases that the depot lacks.
+        self._built: set[str] = set()  # The releases that this command has built.
 
     def has_new_sources(self) -> bool:
         return any(self._find_recorded(name) is None for name in sorted(self._fleet.plans))
@@ -173,6 +183,7 @@ class ReleaseFinder:
             # A new host starts with the running release, and a failed change returns to it.
             if release in self._missing:
                 self._restore(name, release)
+        refuse_all(self._find_collation_changes(builds))
         current = [build for _, build in sorted(builds.items()) if build is not None]
         return Releases(
             idents={
@@ -310,13 +321,19 @@ class ReleaseFinder:
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")
-            if needs_synchronous_release(self._fleet, self._state, name):
+            sharers = self._list_sharers(name)
+            if any(needs_synchronous_release(self._fleet, self._state, item) for item in sharers):
                 return self._build(name, "its release can lose commits in a failover")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
                 f"to build it again: stead apply fleet.toml --rebuild {name}"
             )
         return recorded
+
+    def _list_sharers(self, name: str) -> list[str]:
+        """Return the services that get the same build as this one, including itself."""
+        key = self._sources[name].key
+        return [other for other, sources in self._sources.items() if sources.key == key]
 
     def _is_available(self, name: str, build: Build) -> bool:
         return build.release not in self._missing or self._restore(name, build.release)
@@ -362,6 +379,14 @@ class ReleaseFinder:
                 f"was built from other sources here than in {promotion.name}",
                 next=f"apply the file to {promotion.name} with --rebuild {name}, and try again",
             )
+        if (
+            self._fleet.plans[name].is_shipped
+            and self._sources[name].local_hash != build.local_hash
+        ):
+            for service in self._list_sharers(name):
+                refuse_asynchronous_promotion(
+                    self._fleet, self._state, service, build.release, promotion.name
+                )
         self._keys = {**promotion.records.keys, **self._keys}
         if not self._list_missing([build.release]):
             return build
@@ -378,6 +403,7 @@ class ReleaseFinder:
 
     def _build(self, name: str, reason: str) -> Build | None:
         """Build and upload a plan, and return its record, or None in a dry run."""
+        held_packages = tuple(dict.fromkeys(self._list_holds(name)))
         self._record_step(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
         if self._is_dry_run:
             return None
@@ -388,7 +414,7 @@ class ReleaseFinder:
         if self._site.own_depot is None and not fleet.plans[name].is_shipped:
             previous = self._state.fleet.declaration.list_built_releases().get(name)
             visibility.refuse_public_upload(fleet, previous, target)
-        job = building.BuildJob(fleet, self._site, name, target, self._systems[name])
+        job = building.BuildJob(fleet, self._site, name, target, self._systems[name], held_packages)
         ignored_sources = () if before.is_shipped else before.local_files
         builder = job.open_builder(
             self._options.accepted, ignored_sources, sandbox=self._options.sandbox
@@ -428,6 +454,7 @@ class ReleaseFinder:
             self._site.own_depot.store(archives, self._list_trusted_keys())
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
+        self._built.add(release)
         names = tuple(sorted(keys))
         build = Build(
             sources=after.key,
@@ -441,6 +468,42 @@ class ReleaseFinder:
             unpinned = replace(build, sources=before.key)
             self._records = replace(self._records, builds=(unpinned, *self._records.builds))
         return build
+
+    # --- The collation library of PostgreSQL
+
+    def _list_holds(self, name: str) -> Iterator[str]:
+        """Yield the dependencies with which a service's build can open the data that exists."""
+        for service in self._list_sharers(name):
+            if (server := find_server(self._fleet, self._state, service)) is None:
+                continue
+            is_restored = server.release in self._missing and self._restore(service, server.release)
+            collation = self._fetch_collation(server, server.release)
+            awaits_upload = is_restored and self._is_dry_run
+            if collation is not None or not awaits_upload:
+                yield from list_holds(server, collation)
+
+    def _find_collation_changes(self, builds: Mapping[str, Build | None]) -> Iterator[SteadError]:
+        """Compare each new release with the running one. The init hook guards an unreadable one."""
+        for name, build in builds.items():
+            server = find_server(self._fleet, self._state, name)
+            if server is None or build is None or build.release == server.release:
+                continue
+            old = self._fetch_collation(server, server.release)
+            new = self._fetch_collation(server, build.release)
+            if old is not None and new is not None and old != new:
+                is_built = build.release in self._built
+                yield build_change_error(server, build.release, is_built=is_built)
+
+    def _fetch_collation(self, server: Server, release: str) -> str | None:
+        request = ReadCollation(
+            release=release,
+            depot_url=self._site.depot_url,
+            depot_authority=self._site.depot_authority,
+            origin_keys=tuple(self._list_trusted_keys()),
+        )
+        return fetch_collation(self._ring, server.members, request)
+
+    # --- Keys and steps
 
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]

@@ -51,6 +51,7 @@ def build_package(request: BuildPackage) -> str:
         received_image=request.received_image,
         provided_keys=request.provided_keys,
         service_group=request.service_group,
+        held_packages=request.held_packages,
         generates_secrets=True,
     )
     reporter = Reporter(is_brief=request.is_brief, refused_faults=request.refused_faults)

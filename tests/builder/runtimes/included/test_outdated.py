@@ -1,5 +1,6 @@
 """Tests for finding updates to the runtimes and databases that Stead provides (`included/NAME`)."""
 
+import dataclasses
 import os
 
 import pytest
@@ -161,3 +162,21 @@ def test_an_update_keeps_the_chosen_version_and_extension(tmp_path):
         program = find_update(release, options).program
         assert program.environment.versions == {"pgvector": "0.8.1", "postgresql": "17.1"}
         assert program.extensions == vector
+
+
+@pytest.mark.slow
+def test_a_machine_without_the_running_release_builds_with_the_held_icu(tmp_path):
+    with Mirror() as mirror:
+        for icu, version in (("78", "18.2"), ("80", "18.3")):
+            mirror.add("icu", f"{icu}.1")
+            mirror.add("postgresql", version, depends=[f"icu {icu}.*"])
+        options = mirror.create_workshop(tmp_path).options
+
+        def solve(*held):
+            holding = dataclasses.replace(options, held_packages=held)
+            return provide.solve_postgresql(Variant(18), holding, print).environment.versions
+
+        assert solve() == {"icu": "80.1", "postgresql": "18.3"}
+        assert solve("conda:icu/78") == {"icu": "78.1", "postgresql": "18.2"}
+        with pytest.raises(ConflictError):
+            solve("conda:icu/76")
