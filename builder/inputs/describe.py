@@ -27,6 +27,7 @@ from builder.plan.model import BUILDER_FORMAT, Plan
 from builder.plan.private_names import find_exclusion_reason
 from builder.source.cache import sha256_of
 from builder.source.folder import PRIVATE_REASONS, select_files
+from builder.source.sent_checkout import read_withheld_secrets
 from hart.image.build_values import locate_files
 from steadlib.errors import LimitError, NotFoundError, SteadError
 from steadlib.files import translate_os_errors
@@ -221,6 +222,9 @@ def _read_settings(
     for ident in resolved.idents:
         file_list = options.root.package(ident) / "FILES"
         settings[f"dependency {ident}"] = sha256_of(file_list) if file_list.is_file() else ""
+    for path, variables in read_withheld_secrets(place.application).items():
+        name = os.path.relpath(path, place.application)
+        settings[f"list of secrets in {name}"] = hash_value(variables)
     secret = b""
     with suppress(NotFoundError):  # Without a key, nothing can be built or stored.
         if plan.origin is not None:

@@ -33,6 +33,7 @@ from builder.plan.private_names import (
 from builder.plan.source import FolderSource
 from builder.source import lfs
 from builder.source.file_copy import copy_with_status
+from builder.source.sent_checkout import list_tracked_files
 from steadlib.errors import LimitError, NotFoundError, PlanError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.git import find_empty_submodules, require_complete_checkout, run_git_command
@@ -408,8 +409,10 @@ def list_git_files(root: Path) -> dict[Path, bool] | None:
     """Map each file that Git does not ignore in a directory to whether it is tracked.
 
     Return None if the directory is outside a work tree, if Git is not installed, or if Git ignores
-    the entire directory.
+    the entire directory. On a remote builder, the description of the checkout replaces Git.
     """
+    if tracked := list_tracked_files(root):
+        return dict.fromkeys(FileFilter(root).walk(), False) | dict.fromkeys(tracked, True)
     result = run_git_command(
         root, "ls-files", "-z", "-t", "--cached", "--others", "--exclude-standard"
     )

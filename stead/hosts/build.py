@@ -11,10 +11,12 @@ import os
 import platform
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
@@ -29,6 +31,7 @@ from stead.hosts.operations import (
     TidyBuilds,
     Unpack,
     UploadPackages,
+    WriteFile,
 )
 from stead.hosts.plan_files import (
     GENERATED_PATHS,
@@ -45,7 +48,7 @@ from stead.hosts.plan_files import (
     update_plan_files,
 )
 from stead.hosts.preflight import check_glibc
-from stead.hosts.protocol import Operation
+from stead.hosts.protocol import CHUNK_SIZE, Operation
 from stead.hosts.replies import IncludedPackage, PackageUpdate
 from steadlib.cli.console import say, say_wrapped
 from steadlib.cli.live_line import show_still_running
@@ -181,13 +184,26 @@ class Builder:
         # A generated plan is needed even if Git ignores it.
         names += [name for name in original_files if name in self._generated_files]
         names = omit_build_secrets(directory, names)
-        self.agent.call(
-            Unpack(self._source_dir), source=stream_archive(directory, dict.fromkeys(names))
-        )
+        replaced_files = self._send_sources(names)
         try:
             yield
         finally:
-            self._fetch_plan(original_files)
+            self._fetch_plan(original_files | replaced_files)
+
+    def _send_sources(self, names: Sequence[str]) -> dict[str, bytes]:
+        """Send files and describe their checkout. Return what was sent of the `.env` files."""
+        from builder.source.sent_checkout import CHECKOUT_SUFFIX
+        from stead.hosts.sent_sources import prepare_sources  # This loads a part of the builder.
+
+        directory = self._source.directory
+        checkout, contents = prepare_sources(
+            directory, names, is_plan_only=bool(self._received_image)
+        )
+        archive = stream_archive(directory, dict.fromkeys(names), contents)
+        self.agent.call(Unpack(self._source_dir), source=archive)
+        description = WriteFile(f"{self._source_dir}{CHECKOUT_SUFFIX}")
+        self.agent.call(description, source=split_chunks(msgspec.json.encode(checkout)))
+        return contents
 
     def prepare_plan(self) -> None:
         """Generate the plan or change its image, if either is needed."""
@@ -288,6 +304,10 @@ class Builder:
         self.agent.call(Pack(folder=self._source_dir, names=GENERATED_PATHS), sink=received.write)
         received.seek(0)
         update_plan_files(received, self._source.directory, original_files, sender=self.agent.label)
+
+
+def split_chunks(data: bytes) -> Iterator[bytes]:
+    return (data[start : start + CHUNK_SIZE] for start in range(0, len(data), CHUNK_SIZE))
 
 
 def show_indented(line: str) -> None:

@@ -6,8 +6,9 @@ import io
 import os
 import re
 import tarfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -28,7 +29,8 @@ from steadlib.limits import PLAN_MAX
 PLAN_PATHS: Final = ("habitat/plan.toml", "habitat/plan.sh", "plan.toml", "plan.sh")
 # The paths that `plan init` and the first build create.
 GENERATED_PATHS: Final = ("habitat", "plan.toml", "pylock.toml", "conda.lock")
-# Paths that are never sent to a remote builder, such as `.git/config` or `web/.env.local`.
+# Paths that are never sent to a remote builder as they are, such as `.git/config` or
+# `web/.env.local`. It gets the public part of a tracked `.env` file (see sent_sources.py).
 EXCLUDED_PATH: Final = re.compile(
     r"(?:^|/)(?:\.git|\.venv|node_modules|__pycache__|\.env(?:\.local|\.production)?"
     r"|\.stead-build-\w+)(?:/|$)"
@@ -168,22 +170,35 @@ def list_image_files(directory: Path, image_option: str) -> Iterator[str]:
                 yield name
 
 
-def stream_archive(directory: Path, names: Iterable[str]) -> Iterator[bytes]:
-    """Stream the named files of a directory as a tar archive, one file at a time."""
-    buffer = io.BytesIO()
+def stream_archive(
+    directory: Path, names: Iterable[str], contents: Mapping[str, bytes] | None = None
+) -> Iterator[bytes]:
+    """Stream the named files of a directory as a tar archive, one file at a time.
+
+    The files in `contents` are added with that content instead of their own.
+    """
+    buffer, contents = io.BytesIO(), contents or {}
     with tarfile.open(fileobj=buffer, mode="w|") as archive:
         for name in names:
             # The filter is needed because a submodule is added as a whole directory.
-            archive.add(directory / name, name, filter=_filter_member)
+            archive.add(directory / name, name, filter=partial(_filter_member, replaced=contents))
             yield buffer.getvalue()
             buffer.seek(0)
             buffer.truncate()
+        for name, content in contents.items():
+            if (directory / name).is_symlink():  # Its target is sent in its own right.
+                archive.add(directory / name, name)
+                continue
+            member, status = tarfile.TarInfo(name), (directory / name).stat()
+            member.size, member.mode, member.mtime = len(content), status.st_mode, status.st_mtime
+            archive.addfile(member, io.BytesIO(content))
     yield buffer.getvalue()
 
 
-def _filter_member(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def _filter_member(member: tarfile.TarInfo, replaced: Collection[str]) -> tarfile.TarInfo | None:
     """Omit excluded paths, and the pipes and devices that the receiver would refuse."""
-    return None if member.isdev() or EXCLUDED_PATH.search(member.name) else member
+    is_omitted = member.isdev() or member.name in replaced or EXCLUDED_PATH.search(member.name)
+    return None if is_omitted else member
 
 
 def flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, Any]]:

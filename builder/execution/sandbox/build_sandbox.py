@@ -97,7 +97,7 @@ def create_sandbox(
     if public_env := read_public_env(project / ".env"):
         mask = directory.support_dir / PUBLIC_ENV_FILE
         write_atomic(mask, public_env, mode=0o644, durable=False)
-        read_only[str(project / ".env")] = mask
+        read_only[str(locate_env_file(project))] = mask
     links = {}
     if location.is_shell and not os.path.lexists("/src"):  # Habitat's studio has the sources there.
         links["/src"] = str(location.context)
@@ -151,13 +151,19 @@ def is_reachable_by_root(path: Path) -> bool:
     return True
 
 
+def locate_env_file(project: Path) -> Path:
+    """Return the file that has the content of `.env`, because no file can be mounted on a link."""
+    target = os.path.relpath(os.path.realpath(project / ".env"), os.path.realpath(project))
+    return Path(os.path.normpath(project / target))
+
+
 def iter_secret_paths(
     project: Path, application: Path, root: Root, keys: Path, homes: Collection[str]
 ) -> Iterator[Path]:
     """Yield the paths that must be hidden even if they are inside the project."""
     yield keys
     yield root.path
-    yield project / ".env"
+    yield locate_env_file(project)
     # A fleet that runs on this machine keeps its keys beside its file.
     for parent in (application, *application.parents):
         if parent.is_relative_to(project):

@@ -24,6 +24,7 @@ from builder.plan.checks import check_config, iter_strings
 from builder.plan.folder import Folder
 from builder.plan.model import Service
 from builder.source.folder import abbreviate_names
+from builder.source.sent_checkout import read_withheld_secrets
 from builder.steps.secret_removal.comments import strip_code_comments, strip_template_comments
 from builder.steps.secret_removal.conventional_files import SETTINGS_PATH, is_read_by_convention
 from builder.steps.secret_removal.public_part import (
@@ -87,12 +88,13 @@ def _iter_removed_variables(
     session: Session, redaction: RedactionResult
 ) -> Iterator[tuple[str, str]]:
     """Yield each variable whose production value was removed, with the file that has the value."""
+    withheld = read_withheld_secrets(session.plan_location.application)
     for name in redaction.changed:
         path = session.plan_location.application / name
         if _is_production_env_file(path.name) and not TEST_PATH.search(name):
             with translate_os_errors(path):
                 secrets = find_env_secrets(path.read_text("utf-8", "replace"))
-            yield from ((variable, name) for variable in secrets)
+            yield from ((variable, name) for variable in (*secrets, *withheld.get(path, ())))
     yield from (("RAILS_MASTER_KEY", name) for name in redaction.removed if name in RAILS_KEY_FILES)
 
 

@@ -120,7 +120,7 @@ def strip_env_secrets(text: str) -> str:
 
     If the file has secrets, its comments are removed too, because they may contain old secrets.
     """
-    if not assigns_secret(text):
+    if not assigns_secret(text) and not find_env_secrets(text):
         return text
     settings = dotenv.read(text)
     return "".join(

@@ -29,6 +29,7 @@ from builder.source.folder import (
     list_git_files,
     resolve_source_dir,
 )
+from builder.source.sent_checkout import read_withheld_secrets
 from builder.steps.secret_removal.private_files import is_mentioned_in_plan
 from builder.steps.secret_removal.public_part import (
     extract_public_content,
@@ -103,6 +104,7 @@ def redact_copies(
     )
     removed: set[str] = set()
     changed = set(stripped)
+    withheld = read_withheld_secrets(application)
     for copy in find_possible_copies(tree, originals):
         with translate_os_errors(copy):
             data = copy.read_bytes()
@@ -111,6 +113,8 @@ def redact_copies(
             if copy.name != NPM_HIDDEN_LOCK:
                 identical = (file for file in originals[copy.name] if file.read_bytes() == data)
                 original = next(identical, None)
+        if original is not None and original in withheld:  # It has arrived without its secrets.
+            changed.add(str(original.relative_to(application)))
         if original is None or original in included or copy in kept_files:
             continue
         path = original.relative_to(tree if original is copy else application)

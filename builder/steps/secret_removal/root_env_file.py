@@ -14,8 +14,10 @@ from typing import Final
 
 from builder.build_state import Session
 from builder.execution.faults import Fault
+from builder.execution.sandbox.build_sandbox import locate_env_file
 from builder.execution.sandbox.view import is_mask
 from builder.plan.marker import MARKER
+from builder.source.sent_checkout import list_tracked_files
 from builder.steps.secret_removal.public_part import strip_env_secrets
 from builder.steps.secret_removal.redact_copies import find_possible_copies
 from hart.config import dotenv
@@ -73,12 +75,15 @@ def check_untracked_copy(session: Session, tree: Path) -> None:
 
 def _iter_packaged_masks(session: Session, tree: Path) -> Iterator[Path]:
     """Yield each masked file whose mask is in the package, and differs from the file."""
+    application = session.plan_location.application
+    env_files = set(map(locate_env_file, (application, *application.parents)))
     for mount in filter(is_mask, session.sandbox.mounts if session.sandbox else ()):
         path = Path(mount.target)
-        if path.name != ENV_FILE or not path.is_file():
+        if path not in env_files or not path.is_file():
             continue
         mask = Path(mount.source).read_bytes()
-        copies = (copy for copy in find_possible_copies(tree, {ENV_FILE}) if copy.name == ENV_FILE)
+        names = {ENV_FILE, path.name}
+        copies = (copy for copy in find_possible_copies(tree, names) if copy.name in names)
         if any(copy.read_bytes() == mask for copy in copies) and mask != path.read_bytes():
             yield path
 
@@ -88,4 +93,6 @@ def _is_tracked(path: Path) -> bool:
     target = Path(os.path.realpath(path))
     if not target.is_file():
         return False
+    if path in list_tracked_files(path.parent):
+        return True
     return run_git_command(path.parent, "ls-files", "--error-unmatch", "--", str(target)).ok
