@@ -36,7 +36,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     monkeypatch.setattr(hook_values, "find_altered_values", lambda *_: [])
     readings = [Sources(files=files, settings={}, is_built_in_place=True) for files in states]
     monkeypatch.setattr(sources, "read_sources", MagicMock(side_effect=readings))
-    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     state = MagicMock()
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
@@ -51,7 +51,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
 def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch, is_same_build):
     wanted = Sources(files={}, settings={})
     monkeypatch.setattr(sources, "read_sources", lambda *_: wanted)
-    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     staged = Build(sources=wanted.key, release=FIRST, keys=())
     own = staged if is_same_build else Build(sources="other", release=FIRST, keys=())
     state, ring = MagicMock(), MagicMock()
@@ -75,7 +75,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
     monkeypatch.setattr(building, "BuildJob", lambda *_: job)
     monkeypatch.setattr(sources, "read_sources", lambda *_: Sources(files={}, settings={}))
     fleet, state, site = (
-        MagicMock(plans={"api": MagicMock()}, origin_keys=()),
+        MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=()),
         MagicMock(),
         MagicMock(),
     )
@@ -92,7 +92,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
 def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
     unchanged = Sources(files={}, settings={})
     monkeypatch.setattr(sources, "read_sources", lambda *_: unchanged)
-    fleet = MagicMock(plans={"api": MagicMock()}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     fleet.services = {"api": MagicMock()}
     state, ring = MagicMock(), MagicMock()
     failed = Build(sources=unchanged.key, release=SECOND, keys=())

@@ -90,3 +90,12 @@ def test_a_release_stays_while_any_process_runs_in_it(host: Depots) -> None:
         # `remove_unused` returns the releases that it has removed.
         assert not host.tree.remove_unused([APP, LIB])
     assert host.tree.remove_unused([APP, LIB]) == (APP, LIB)
+
+
+def test_a_file_is_read_without_installing_its_release(
+    host: Depots, depot: Simulator, tmp_path: Path
+) -> None:
+    depot.add(make_package(tmp_path, "acme/db", files={"NOTE": b"text"}))
+    release, scratch = ident("acme/db"), tmp_path / "scratch"
+    assert asyncio.run(host.fetch_file(None, release, "NOTE", host.keys, scratch)) == b"text"
+    assert host.tree.find(release) is None
