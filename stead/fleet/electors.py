@@ -6,6 +6,7 @@ supervisor/features/fleet/electors.py).
 
 - The electors are the listed hosts of a service's `electors` roles, once all of them are in the
   ring. If no such host is listed, they are an odd number of the instances of those AWS roles.
+- A service on two hosts gets a third voter, unless the file names its electors (third_voter.py).
 - If the electors cannot be chosen yet, a note says why, and the earlier choice stays declared.
   The group then has no leader or lacks a listed host, so a command that waits fails.
 - `electors = []` declares none, which leaves the electorate as it is.
@@ -26,6 +27,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned, place_services
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
+from stead.fleet.third_voter import choose_third_voter, runs_on_two_instances
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
@@ -55,6 +57,7 @@ class Choice(Struct, frozen=True):
 
     members: frozenset[str] = frozenset()
     are_instances: bool = False
+    third_voter: str = ""
     notes: tuple[str, ...] = ()
     drift: tuple[str, ...] = ()
 
@@ -93,6 +96,7 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             are_instances=choice.are_instances,
             base_version=state.get_group(group).electorate_version,
             is_base_unused=is_electorate_unused(group, state),
+            third_voter=choice.third_voter,
         )
         plan.electors[group] = declared
         if step := plan_change(group, previous, declared, state):
@@ -135,7 +139,11 @@ def plan_change(
     current = state.get_group(group).electors
     if differs(declared, current):
         before, reason = current, "they differ from the file"
-    elif previous is None or not differs(declared, previous.members):
+    elif previous is None:
+        return None
+    elif bool(previous.third_voter) != bool(declared.third_voter):
+        before, reason = current, "a host votes with or without the service's roles from now on"
+    elif not differs(declared, previous.members) or is_voter_replaced(previous, declared, state):
         return None
     elif previous.are_instances and declared.are_instances and previous.roles == declared.roles:
         return None  # The leader has replaced an instance, which changes nothing in the file.
@@ -143,7 +151,11 @@ def plan_change(
         before, reason = list(previous.members), "the last revision declares other ones"
     # Removing an elector needs confirmation, but only once. If an earlier apply has declared the
     # same electors and its rollouts are still open, the hosts are merely waiting to remove it.
-    removes_elector = not set(current).issubset(declared.members)
+    # The user has not chosen a third voter, so it needs none if another host takes over its vote.
+    leaving = set(current).difference(declared.members)
+    if previous is not None and len(declared.members) >= len(previous.members):
+        leaving.discard(previous.third_voter)
+    removes_elector = bool(leaving)
     was_declared = previous is not None and not differs(declared, previous.members)
     was_confirmed = was_declared and bool(state.fleet.open_changes)
     names_before = list(state.name_members(before))
@@ -157,6 +169,15 @@ def plan_change(
         is_new=not before,
         shown_reason=None if before else "",
     )
+
+
+def is_voter_replaced(
+    previous: DeclaredElectors, declared: DeclaredElectors, state: RingState
+) -> bool:
+    """Return whether the only difference is the successor of an instance that was third voter."""
+    was_listed = previous.third_voter in list_pinned(state.fleet.declaration)
+    others = set(previous.members) - {previous.third_voter}
+    return not was_listed and others == set(declared.members) - {declared.third_voter}
 
 
 def choose_electors(
@@ -177,16 +198,41 @@ def choose_electors(
         if len(joined) < len(listed):
             note = f"the electors of {group} are set once all of them are in the ring"
             return Choice(notes=(note,))
-        return Choice(frozenset(joined))
+        voter = "" if service.states_electors else find_implied_voter(name, declaration, state)
+        return Choice(frozenset(filter(None, (*joined, voter))), third_voter=voter)
     if state.list_role_keys(service.electors):
-        return choose_among_instances(group, state.list_instances(service.electors), state)
+        voter = "" if service.states_electors else find_implied_voter(name, declaration, state)
+        return choose_among_instances(group, state.list_instances(service.electors), voter, state)
     if state.get_group(group).electors:
         return Choice()  # The group has an electorate, so the user needs no advice.
     return Choice(notes=(f"{group} has no listed electors: stead lease electorate {group} HOST…",))
 
 
-def choose_among_instances(group: str, instances: set[str], state: RingState) -> Choice:
+def find_implied_voter(name: str, declaration: Declaration, state: RingState) -> str:
+    """Return the third voter that a service has if the file names no electors, or ""."""
+    roles = declaration.services[name].roles
+    if hosts := list_pinned(declaration, roles):
+        has_two_hosts = len(hosts) == 2
+    else:
+        hosts = state.list_instances(roles)
+        has_two_hosts = runs_on_two_instances(name, declaration, state)
+    return choose_third_voter(name, hosts, declaration, state) if has_two_hosts else ""
+
+
+def would_add_voter(name: str, declaration: Declaration, state: RingState) -> bool:
+    """Return whether a file without `electors` would give a running service a further elector."""
+    declared = declaration.electors.get(str(declaration.services[name].parse().service_group))
+    if declared is not None and declared.third_voter:
+        return False
+    return bool(find_implied_voter(name, declaration, state))
+
+
+def choose_among_instances(
+    group: str, instances: set[str], third_voter: str, state: RingState
+) -> Choice:
     current = set(state.get_group(group).electors)
+    if third_voter:
+        instances = instances | {third_voter}
     wanted = choose_instances(current, instances, state)
     if reason := explain_delay(current, wanted, state):
         return Choice(notes=(f"the electors of {group} are not set, because {reason}",))
@@ -201,7 +247,13 @@ def choose_among_instances(group: str, instances: set[str], state: RingState) ->
             f"{group} cannot elect a leader again if it loses an elector; "
             "next: run three instances, and apply the file again"
         )
-    return Choice(frozenset(wanted), are_instances=True, notes=tuple(notes), drift=tuple(drift))
+    return Choice(
+        frozenset(wanted),
+        are_instances=True,
+        third_voter=third_voter if third_voter in wanted else "",
+        notes=tuple(notes),
+        drift=tuple(drift),
+    )
 
 
 def choose_instances(current: set[str], instances: set[str], state: RingState) -> set[str]:

@@ -31,7 +31,7 @@ from stead.fleet.alerts import WEBHOOK_KEY
 from stead.fleet.aws_roles import parse_aws_role
 from stead.fleet.configuration import read_config
 from stead.fleet.data_keys import format_location, format_schedule
-from stead.fleet.electors import choose_instances
+from stead.fleet.electors import choose_instances, would_add_voter
 from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
 from stead.fleet.reboot_keys import list_reboot_settings
@@ -74,7 +74,7 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     """Return the tables of a fleet file, without any secret value."""
     state = ring.fetch_state()
     if state.facts.has_role_key:
-        state = ring.fetch_state(list_aws_roles(state.fleet.declaration))
+        state = ring.fetch_state(state.fleet.declaration.list_aws_roles())
     declaration = state.fleet.declaration if state.fleet.revision else survey_hosts(ring, state)
     for group, facts in state.facts.groups.items():
         if facts.members and group not in (*declaration.list_groups(), NETWORK_GROUP):
@@ -153,10 +153,6 @@ def list_assigned_roles(declaration: Declaration) -> set[str]:
     return {role for host in declaration.hosts.values() for role in host.roles}
 
 
-def list_aws_roles(declaration: Declaration) -> list[str]:
-    return [role for role, table in declaration.roles.items() if "aws" in table]
-
-
 def find_roles(
     declaration: Declaration, members: set[str], usual: Collection[str], aws_roles: set[str]
 ) -> list[str]:
@@ -164,7 +160,7 @@ def find_roles(
 
     The `usual` roles, such as those of the service, are preferred if they fit.
     """
-    on_aws = set(list_aws_roles(declaration))
+    on_aws = set(declaration.list_aws_roles())
     contained = aws_roles | {
         role
         for role in list_assigned_roles(declaration) - on_aws
@@ -183,7 +179,7 @@ def find_reading_roles(
     facts = state.get_group(group)
     readers = set(facts.secrets[key].readers).difference(facts.excluded)
     aws_roles = set()
-    for name in list_aws_roles(declaration):
+    for name in declaration.list_aws_roles():
         table = Fields(declaration.roles[name]["aws"], f"[role.{name}] aws")
         role = parse_aws_role(name, table, state.fleet.ring, {})
         if state.list_role_keys([name]) & readers or render_rule(role) in facts.rules:
@@ -193,7 +189,7 @@ def find_reading_roles(
 
 def export_settings(declaration: Declaration, state: RingState) -> dict[str, object]:
     roles = list_assigned_roles(declaration)
-    senders = tuple(roles.union(list_aws_roles(declaration)))
+    senders = tuple(roles.union(declaration.list_aws_roles()))
     # A webhook that was set by hand counts as `alerts = true` if every role can read it.
     has_alerts = (
         URL_SECRET_NAME in state.get_group(SECRETS_GROUP).secrets
@@ -256,7 +252,9 @@ def export_service(
     if declaration.protection.isolate:
         table["isolate"] = spec.isolate
     electors = _find_elector_roles(spec, roles, declaration, state)
-    if spec.topology is Topology.LEADER and electors != roles:
+    if spec.topology is Topology.LEADER and (
+        electors != roles or would_add_voter(spec.name, declaration, state)
+    ):
         table["electors"] = electors
     return table
 
@@ -268,7 +266,7 @@ def _find_elector_roles(
     voters = set(state.get_group(spec.service_group).electors)
     aws_roles = [
         role
-        for role in list_aws_roles(declaration)
+        for role in declaration.list_aws_roles()
         if voters & (state.list_instances([role]) | list_pinned(declaration, [role]))
     ]
     if declared := declaration.electors.get(str(spec.service_group)):

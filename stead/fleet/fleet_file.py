@@ -137,6 +137,7 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     electors: tuple[str, ...] = ()  # The roles whose hosts vote. Empty leaves the electorate alone.
     site: SiteEntry = SiteEntry()
     data: DataEntry = DataEntry()
+    states_electors: bool = False  # Whether it has `electors`, instead of the default.
     states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
     states_jobs: bool = False  # Whether it has `jobs`, instead of the default.
     states_publish: bool = False  # An empty `publish` says that its ports are meant to be closed.
@@ -548,6 +549,7 @@ def parse_services(
             electors=electors,
             site=parse_site(table),
             data=parse_data(table),
+            states_electors="electors" in table,
             states_isolation="isolate" in table,
             states_jobs="jobs" in table,
             states_publish="publish" in table,

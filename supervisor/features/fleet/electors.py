@@ -30,12 +30,13 @@ from supervisor.cluster.lease.core.recovery import choose_first_token
 from supervisor.cluster.lease.electorate_changes import (
     explain_departure,
     is_lost,
+    may_abstain,
     read_version,
     write_electorate,
 )
 from supervisor.cluster.lease.electors import CLOUD_QUERY_S
 from supervisor.features.fleet.core import electors
-from supervisor.features.fleet.core.declaration import DeclaredElectors
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.core.document import Document, read_document
 from supervisor.features.fleet.core.electors import (
     Decision,
@@ -69,8 +70,9 @@ class FleetElectors(HostPart):
         self._host = host
         # Each group's latest decision, and the time since which it has been the same.
         self._decisions: dict[str, tuple[Decision, float]] = {}
-        self._queried_at: dict[str, float] = {}  # When each group's instances were last fetched.
-        self._instances: dict[str, frozenset[str]] = {}
+        # The instances of some roles, and when they were last fetched.
+        self._instances: dict[tuple[str, ...], frozenset[str]] = {}
+        self._queried_at: dict[tuple[str, ...], float] = {}
         self._last_messages: dict[str, str] = {}
         self._error_boundary = LoopErrorBoundary(host, "changing electors")
 
@@ -94,6 +96,8 @@ class FleetElectors(HostPart):
     ) -> None:
         host, own_id = self._host, self._host.sys.member_id
         declared = document.content.declaration.electors[str(group)]
+        if declared.third_voter and host.leases.token(group) is not None:
+            await self._keep_third_vote(group, document)
         if not electors.differs(declared, host.leases.list_elector_ids(group)):
             return
         electorate = read_electorate(host, group, declared)
@@ -124,6 +128,39 @@ class FleetElectors(HostPart):
             case _:
                 assert_never(decision)
 
+    async def _keep_third_vote(self, group: ServiceGroup, document: Document) -> None:
+        """Replace a departing third voter of a group that this host leads."""
+        host, declaration = self._host, document.content.declaration
+        declared = declaration.electors[str(group)]
+        if not electors.lacks_third_vote(declared, read_electorate(host, group, declared)):
+            return
+        try:
+            spares = await self._list_spares(declaration)
+        except SteadError as error:
+            self._log(group, f"cannot choose a third voter: {error}")
+            return
+        stored, electorate = host.leases.electorate(group), read_electorate(host, group, declared)
+        if stored is None or host.leases.token(group) is None:
+            return
+        if not electors.lacks_third_vote(declared, electorate):
+            return  # It has changed during the query.
+        ready = [spare for spare in spares if not may_abstain(host, bytes.fromhex(spare), stored)]
+        ring = build_ring_view(FleetView(host, document), group, electorate)
+        if write := electors.replace_third_voter(electorate, ring, ready):
+            await self._write(group, declared, write)
+
+    async def _list_spares(self, declaration: Declaration) -> list[str]:
+        """Return the staying hosts that may be a third voter, the listed ones first."""
+        pinned = sorted(filter(None, (item.member_id for item in declaration.hosts.values())))
+        roles = tuple(declaration.list_aws_roles())
+        has_role_keys = bool(roles and self._host.settings.role_key)
+        instances = sorted(await self._list_instances(roles)) if has_role_keys else []
+        return [
+            member
+            for member in (*pinned, *instances)
+            if not explain_departure(self._host, bytes.fromhex(member))
+        ]
+
     def _remember(
         self, group: ServiceGroup, decision: Decision, earlier: tuple[Decision, float] | None
     ) -> float:
@@ -146,12 +183,13 @@ class FleetElectors(HostPart):
         if host.sys.member_id not in ring.writers or not host.settings.role_key:
             return
         try:
-            instances = await self._list_instances(group, declared)
+            instances = await self._list_instances(declared.roles)
+            spares = await self._list_spares(declaration) if declared.third_voter else []
         except SteadError as error:
             self._log(group, f"cannot choose the electors: {error}")
             return
         awaited_count = electors.count_awaited_instances(declaration, declared)
-        decision = electors.decide_after_loss(instances, awaited_count, ring)
+        decision = electors.decide_after_loss(instances, awaited_count, ring, spares)
         if isinstance(decision, Wait):
             self._log(group, decision.reason)
         elif reason := host.ring.missing_instances_reason:
@@ -163,18 +201,16 @@ class FleetElectors(HostPart):
                 if host.leases.electorate(group) is None:
                     await self._write(group, declared, decision)
 
-    async def _list_instances(
-        self, group: ServiceGroup, declared: DeclaredElectors
-    ) -> frozenset[str]:
-        """Return the staying members that have proved one of the electors' roles."""
-        host, name = self._host, str(group)
-        if clock.now() >= self._queried_at.get(name, -inf) + CLOUD_QUERY_S:
-            self._queried_at[name], self._instances[name] = clock.now(), frozenset()
+    async def _list_instances(self, roles: tuple[str, ...]) -> frozenset[str]:
+        """Return the staying members that have proved one of these roles."""
+        host = self._host
+        if clock.now() >= self._queried_at.get(roles, -inf) + CLOUD_QUERY_S:
+            self._queried_at[roles], self._instances[roles] = clock.now(), frozenset()
             await host.ring.recheck_missing_hosts(waits_for_launching=True)
-            keys = await fetch_role_keys(host, declared.roles, read_proven_keys(host))
-            self._instances[name] = frozenset().union(*(key.members for key in keys.values()))
+            keys = await fetch_role_keys(host, roles, read_proven_keys(host))
+            self._instances[roles] = frozenset().union(*(key.members for key in keys.values()))
         return frozenset(
-            member for member in self._instances[name] if not is_lost(host, bytes.fromhex(member))
+            member for member in self._instances[roles] if not is_lost(host, bytes.fromhex(member))
         )
 
     async def _write(self, group: ServiceGroup, declared: DeclaredElectors, write: Write) -> None:
@@ -185,7 +221,9 @@ class FleetElectors(HostPart):
         members = [bytes.fromhex(member) for member in sorted(write.members)]
         first_token = choose_first_token((), clock.wall()) if write.is_fresh_start else 0
         try:
-            await write_electorate(host.leases, group, members, first_token=first_token)
+            await write_electorate(
+                host.leases, group, members, size=write.size, first_token=first_token
+            )
         except (SteadError, OSError) as error:
             self._log(group, f"cannot change the electors: {error}")
             return

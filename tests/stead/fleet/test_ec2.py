@@ -501,3 +501,53 @@ def test_electors_without_a_reachable_majority_are_no_success(fleet):
         fleet.isolate(host)
     fleet.wait(120)
     apply(fleet, LEADER, "--yes", "--wait=120", code=7)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("size", ["", "hosts = 2,"])
+def test_two_instances_keep_a_third_voter_while_all_are_replaced(fleet, operators, size):
+    text = LEADER.replace("[role.db]\naws = {", f"[role.db]\naws = {{ {size}")
+    hosts = [await_in_service(launch(fleet, role, operators)) for role in ("web", "db", "db")]
+    apply(fleet, text, "--yes")
+
+    def all_vote():
+        return list_electors(fleet.hosts[0]) == list_ids(hosts)
+
+    assert all_vote()
+    for terminate, role in [(fleet.remove_host, "web"), (fleet.lose_host, "db")] * 2:
+        former = hosts.pop(0 if role == "web" else 1)
+        terminate(former)
+        fleet.wait(60)
+        successor = await_in_service(launch(fleet, role, operators), role)
+        hosts.insert(0 if role == "web" else 2, successor)
+        fleet.until("its successor votes", all_vote, within_s=600)
+        apply(fleet, text, "--dry-run")
+    assert "electors" not in tomllib.loads(run(hosts[0], "export", "--fleet"))["service"]["db"]
+    scale_to_zero(fleet)
+    hosts = [launch(fleet, role, operators) for role in ("web", "db", "db")]
+    fleet.until("the new instances vote", all_vote, within_s=600)
+
+
+@pytest.mark.long
+def test_a_listed_host_is_preferred_as_the_third_voter(fleet):
+    roles = ("db", "db", "web", "web", "web")
+    first, second, *others = (await_in_service(launch(fleet, role)) for role in roles)
+    listed = max(others, key=lambda host: host.internals.sys.member_id)
+    apply(fleet, f'{LEADER}\n[hosts]\n{listed.name} = ["web"]', "--yes")
+    assert list_electors(first) == list_ids([first, second, listed])
+
+
+@pytest.mark.long
+def test_the_instance_that_votes_for_two_listed_hosts_gets_a_successor(fleet):
+    *members, voter = (await_in_service(launch(fleet, role)) for role in ("db", "db", "web"))
+    text = "\n".join([LEADER, "[hosts]", *(f'{host.name} = ["db"]' for host in members)])
+    apply(fleet, text, "--yes")
+    assert list_electors(members[0]) == list_ids([*members, voter])
+    fleet.remove_host(voter)
+    fleet.wait(60)
+    members[0].stead("apply", "-", "--yes", "--wait=0", stdin=text)  # This must keep the vote.
+    successor = await_in_service(launch(fleet, "web"), "web")
+    wanted = list_ids([*members, successor])
+    fleet.until("its successor votes", lambda: list_electors(members[0]) == wanted, within_s=600)
+    run(members[0], "fleet", "status", "--check")
+    apply(fleet, text, "--dry-run")

@@ -60,6 +60,7 @@ class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
     are_instances: bool = False
     base_version: int = 0  # The version of the electorate to which the file was applied, if any.
     is_base_unused: bool = False  # Whether the service had no leader then, so nobody had a lease.
+    third_voter: str = ""  # The member that votes without the roles, because only two have them.
 
 
 class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -235,6 +236,9 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def get_aws_settings(self, role: str) -> dict[str, object]:
         settings = self.roles.get(role, {}).get("aws")
         return settings if isinstance(settings, dict) else {}
+
+    def list_aws_roles(self) -> list[str]:
+        return [role for role, table in self.roles.items() if "aws" in table]
 
     def count_instances(self, role: str) -> int | None:
         """Return the size of a role's Auto Scaling group, or None if the file does not say it."""

@@ -13,6 +13,9 @@ The hosts do not follow the declared electors in these cases:
 - The electorate to which the file was applied is gone, as after a restore from a snapshot. If the
   electors were chosen among AWS instances, the hosts choose again (see `decide_after_loss`).
 
+A service on two hosts may have a *third voter*, which does not run it. Other electors are
+replaced with hosts of the service, so `replace_third_voter` chooses that host's successor.
+
 The first electorate has exactly the declared members. All of them, and a majority of the ring, must
 be reachable and have this revision, so that only one side of a partition can create one.
 The same goes for one that has lost its majority while the service had no leader.
@@ -30,7 +33,7 @@ adopted the previous one, and that the writer reaches a majority. The order is:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -79,6 +82,7 @@ class Write(Struct, frozen=True):
     members: frozenset[str]
     reason: str
     is_fresh_start: bool = False  # Whether its members may not know the earlier tokens.
+    size: int = 0  # The number of members that it is meant to have, if that is not their number.
 
 
 class HandOver(Struct, frozen=True):
@@ -150,7 +154,7 @@ def count_awaited_instances(declaration: Declaration, declared: DeclaredElectors
 
     Any of the data volumes may have the newest data, so all of them are awaited.
     """
-    count = len(declared.members)
+    count = len(set(declared.members) - {declared.third_voter})
     sizes = [declaration.count_instances(role) for role in declared.roles]
     if None not in sizes:
         count = min(count, sum(filter(None, sizes)))
@@ -158,19 +162,52 @@ def count_awaited_instances(declaration: Declaration, declared: DeclaredElectors
 
 
 def decide_after_loss(
-    instances: frozenset[str], awaited_count: int, ring: RingView
+    instances: frozenset[str], awaited_count: int, ring: RingView, spares: Sequence[str] = ()
 ) -> Write | Wait:
     """Choose a first electorate among the instances that have proved one of the electors' roles.
 
-    The caller must also make sure that the ring lacks no running instance.
+    The caller must also make sure that the ring lacks no running instance. `spares` has the hosts
+    that may be the third voter, in order of preference.
     """
     present = instances & ring.reachable
     if len(present) < awaited_count:
         return Wait(f"waiting for instances to elect a leader: {len(present)} of {awaited_count}")
+    if len(present) == 2 and (voter := _choose_spare(spares, present, ring)):
+        return _decide_fresh_start(present | {voter}, ring)
     wanted = choose_reachable_instances(
         frozenset(), present, ring.reachable, preferred=ring.assigned
     )
     return _decide_fresh_start(wanted, ring)
+
+
+def lacks_third_vote(declared: DeclaredElectors, electorate: ElectorateState) -> bool:
+    """Return whether a group with a third voter is left with two electors that stay."""
+    if not declared.third_voter or electorate.manual_version > declared.base_version:
+        return False
+    if electorate.departing.isdisjoint(declared.members):
+        return False  # The hosts follow the declared electors.
+    staying = electorate.members - electorate.departing
+    return len(staying) == 2 and len(electorate.members) <= INSTANCE_ELECTORS
+
+
+def replace_third_voter(
+    electorate: ElectorateState, ring: RingView, spares: Sequence[str]
+) -> Write | None:
+    """Add a voter to a group that lacks its third vote, if both others run the service.
+
+    The leader then removes the departing elector, like any other that has a successor.
+    """
+    staying = electorate.members - electorate.departing
+    if ring.assigned - electorate.departing != staying or not electorate.is_adopted:
+        return None
+    if not (voter := _choose_spare(spares, electorate.members | electorate.departing, ring)):
+        return None
+    reason = f"adding {ring.name([voter])} as the third voter"
+    return Write(electorate.members | {voter}, reason, size=INSTANCE_ELECTORS)
+
+
+def _choose_spare(spares: Sequence[str], taken: frozenset[str], ring: RingView) -> str:
+    return next((member for member in spares if member in ring.reachable - taken), "")
 
 
 def choose_reachable_instances(
@@ -281,6 +318,8 @@ def find_difference(
         return None
     wait = decision if isinstance(decision, Wait) else Wait(decision.reason)
     kind = wait.kind
+    if kind is Kind.MANUAL and _differs_only_in_third_voter(declared, electorate):
+        return None
     # `are_instances` means that the electors were chosen among AWS instances, and are not listed.
     if declared.are_instances and kind is Kind.MANUAL:
         if electorate.members:
@@ -289,3 +328,11 @@ def find_difference(
         wait = Wait("the hosts choose new ones once enough instances have joined the ring")
     text = f"the electors differ from the file: {wait.reason}"
     return Finding(kind, text, group, wait.next_step or f"stead lease status {group}")
+
+
+def _differs_only_in_third_voter(declared: DeclaredElectors, electorate: ElectorateState) -> bool:
+    """Return whether the third voter has a successor. The file names neither of the two."""
+    if electorate.manual_version > declared.base_version:
+        return False
+    others = set(declared.members) - {declared.third_voter}
+    return declared.third_voter in electorate.departing and others < electorate.members

@@ -193,7 +193,11 @@ def _compare_access(fleet: Fleet, file: FleetFile, service: ServiceFile) -> Iter
     observer, group = fleet.hosts[0].internals, ServiceGroup.parse(service.group)
     names = file.list_holders(service.electors or service.roles)
     electors = {host.internals.sys.member_id for host in fleet.hosts if host.name in names}
-    if service.has_leader and set(observer.leases.list_elector_ids(group)) != electors:
+    voters = set(observer.leases.list_elector_ids(group))
+    has_third_voter = not service.electors and len(names) == 2 and len(file.hosts) > 2
+    if service.has_leader and not (
+        electors <= voters and len(voters) == len(electors) + has_third_voter
+    ):
         yield f"{group} has other electors than {sorted(names)}"
     if not service.has_leader and observer.leases.leader(group) is not None:
         yield f"{group} has a leader"
