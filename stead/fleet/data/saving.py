@@ -24,6 +24,7 @@ from stead.hosts.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
 from steadlib.errors import NotFoundError
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.log_state import LEASE_FILE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
 # The backup location must have a commit within seconds, because all hosts may be lost at once.
@@ -104,4 +105,5 @@ def archive_log(task: ArchiveLog, stop: threading.Event) -> None:
         return ServerAddress("", task.login.port, str(databases.find_package(task.service).ident))
 
     host = ServiceArchiveHost(open_data_set(task), get_place(task), task.generation, task.login)
-    Archiver(host, find_server, PACE).run(stop)
+    lease_file = host.directory / LEASE_FILE if task.has_lease else None
+    Archiver(host, find_server, PACE, lease_file).run(stop)

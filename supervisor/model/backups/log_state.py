@@ -10,6 +10,9 @@ from steadlib.messages import from_plain
 
 LOG_STATE_FILE: Final = "log.json"
 LAG_MAX_S: Final = 120.0
+# A leader's supervisor touches this file, which lets its archiver clean up for LEASE_FILE_S.
+LEASE_FILE: Final = "archiver.lease"
+LEASE_FILE_S: Final = 10.0
 
 
 class LogState(Struct, frozen=True, kw_only=True):

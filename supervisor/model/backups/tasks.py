@@ -129,6 +129,7 @@ class ArchiveLog(Task[None], frozen=True, kw_only=True):
 
     generation: int
     login: ServerLogin
+    has_lease: bool = False  # Whether the supervisor renews the lease file, because it leads.
 
 
 class BackupRow(Struct, frozen=True, kw_only=True):

@@ -26,6 +26,8 @@ from stead.hosts.backups.log_rules import ServerAddress
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from stead.hosts.backups.restic import Repository
 from steadlib.linux.account import Account, get_current_account
+from supervisor.base import clock
+from tests.support.waiting import until
 
 KEY = "backup-key"
 PACE = Pace(reading_s=1.0, save_s=4.0)
@@ -159,11 +161,12 @@ class Host(ArchiveHost):
         return self.repository.list_entries()
 
     @contextmanager
-    def archive(self, *, is_data_host=True):
+    def archive(self, *, is_data_host=True, lease_file=None):
         """Run the archiver for the duration of the block."""
         address = ServerAddress("" if is_data_host else "127.0.0.1", self.database.port, "a/b/1/1")
         stop = threading.Event()
-        thread = threading.Thread(target=Archiver(self, lambda: address, PACE).run, args=[stop])
+        archiver = Archiver(self, lambda: address, PACE, lease_file)
+        thread = threading.Thread(target=archiver.run, args=[stop])
         thread.start()
         try:
             yield
@@ -171,3 +174,15 @@ class Host(ArchiveHost):
         finally:
             stop.set()
             thread.join()
+
+
+def await_archived(host):
+    """Wait until the archive covers everything that has been committed so far."""
+    now = clock.wall()
+
+    def is_archived():
+        state = host.read_state()
+        is_current = state.generation == host.database.generation and state.until > now
+        return is_current and not state.problem
+
+    until("the archive is current", is_archived, within_s=180, details=host.read_state)

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -20,7 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.hosts.backups.backup_location import DEFAULT_LOCATION
-from stead.hosts.backups.log_archive import server, transfers
+from stead.hosts.backups.log_archive import locks, server, transfers
 from stead.hosts.backups.log_archive.host import ArchiveHost
 from stead.hosts.backups.log_archive.repository import LogRepository
 from stead.hosts.backups.log_archive.transfers import Transfer
@@ -37,7 +38,7 @@ from stead.hosts.backups.log_rules import (
     ServerAddress,
     is_too_large,
 )
-from stead.hosts.backups.programs import compute_reserve
+from stead.hosts.backups.programs import DiskGuard, compute_reserve
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import walk, write_atomic
@@ -47,6 +48,7 @@ from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 POLL_S: Final = 1.0
 CONNECT_S: Final = 15.0
 BASE_RETRY_MAX_S: Final = 900.0
+IN_USE_RETRY_S: Final = 60.0  # A cleanup waits this long if another program has a lock.
 
 
 class Pace(Struct, frozen=True):
@@ -96,13 +98,18 @@ class Duty(Struct):
 
 
 class Archiver:
+    """The archiver of one server. That of a group's leader has a `lease_file` (see locks.py)."""
+
     def __init__(
         self,
         host: ArchiveHost,
         find_server: Callable[[], ServerAddress | None],
         pace: Pace = DEFAULT_PACE,
+        lease_file: Path | None = None,
     ) -> None:
         self._host, self._find_server, self._pace = host, find_server, pace
+        self._lease_file, self._takeover_at = lease_file, clock.now() + locks.TAKEOVER_S
+        self._stop = threading.Event()
         self._pruned_at = clock.now()
         self._spool, self._state = host.open_spool(), host.read_state()
         self._receiver: Transfer[None] | None = None
@@ -116,6 +123,7 @@ class Archiver:
         self._retention = Duty(pace.save_s, BASE_RETRY_MAX_S)
 
     def run(self, stop: threading.Event) -> None:
+        self._stop = stop
         try:
             while not stop.is_set():
                 if self._has_work():
@@ -127,6 +135,21 @@ class Archiver:
             self._write_state()
         finally:
             self._cancel_transfers()
+
+    def _may_clean_up(self) -> bool:
+        if self._lease_file is None:
+            return True
+        return not self._stop.is_set() and locks.is_renewed(self._lease_file)
+
+    def _take_over(self, repository: LogRepository) -> bool:
+        """Remove a former leader's lock, or return False if its restic may still be running."""
+        if self._lease_file is None or not repository.has_interrupted_cleanup():
+            return True
+        if clock.now() < self._takeover_at or not self._may_clean_up():
+            return False
+        repository.remove_all_locks()
+        say("removed the lock that a former leader's cleanup has left in the log archive")
+        return True
 
     def _has_work(self) -> bool:
         has_ended = any(item and item.future.done() for item in (self._receiver, self._base))
@@ -231,8 +254,10 @@ class Archiver:
         is_wanted = chain.place != DEFAULT_LOCATION and chain.base_size > 0 and is_behind
         is_due = self._saving.is_due and (is_wanted or self._saving.failures)
         if is_due or self._must_finish_piece():
-            started_at = clock.now()
-            self._spool.save(chain, self._host.open_repository(chain.place))
+            started_at, repository = clock.now(), self._host.open_repository(chain.place)
+            if self._saving.failures:
+                self._take_over(repository)
+            self._spool.save(chain, repository)
             self._saving.succeed(self._pace.save_s - (clock.now() - started_at))
 
     def _start_base(self, chain: Chain) -> None:
@@ -240,6 +265,9 @@ class Archiver:
         if is_ready and chain.needs_base(self._spool.allowance):
             repository = self._host.open_repository(chain.place)
             repository.restic.create()
+            if not self._take_over(repository):
+                self._base_backups.due_at = self._takeover_at
+                return
             client = self._host.connect(chain.server)
             self._base = Transfer(partial(transfers.save_base, client, repository, chain))
 
@@ -267,10 +295,16 @@ class Archiver:
             return  # The first base backup is more urgent.
         if chain.base is not None and chain.mark.lsn < chain.base.lsn and self._is_receiving:
             return  # The new base backup would expire, because it is not usable yet.
+        if not self._may_clean_up():
+            return
         repository = self._host.open_repository(chain.place)
+        if repository.is_in_use():  # A leader that was lost during a save has left a shared lock.
+            self._retention.due_at = clock.now() + IN_USE_RETRY_S
+            return
+        guard = locks.CleanupGuard(self._may_clean_up)
         self._write_state()
         if self._has_garbage:
-            repository.check_and_repair()
+            repository.check_and_repair(guard)
             chain = replace(chain, saved_version="")  # A repair may have removed the last piece.
         with suppress(StorageError):  # Only expiry can end a shortage of space.
             chain = self._spool.save(chain, repository)
@@ -279,6 +313,7 @@ class Archiver:
             repository,
             chain.generation,
             self._pace.grace_s,
+            guard,
             has_garbage=must_prune,
             lacks_room=self._lacks_room,
         )
@@ -317,6 +352,7 @@ def remove_expired(
     repository: LogRepository,
     generation: int,
     grace_s: float,
+    guard: DiskGuard,
     *,
     has_garbage: bool,
     lacks_room: bool,
@@ -327,13 +363,13 @@ def remove_expired(
     did not fit.
     """
     prunes = has_garbage or _needs_space(repository, remaining_s=math.inf)
-    entries = _expire(repository, generation, grace_s, prunes=prunes)
+    entries = _expire(repository, generation, grace_s, guard, prunes=prunes)
     while len(recoveries := list_recoveries(entries)) > 1 and (
         lacks_room or _needs_space(repository, remaining_s=clock.wall() - recoveries[1].base.at)
     ):
         previous, entries = (
             entries,
-            _expire(repository, generation, grace_s, prunes=True, is_early=True),
+            _expire(repository, generation, grace_s, guard, prunes=True, is_early=True),
         )
         lacks_room = False
         if entries == previous:
@@ -345,6 +381,7 @@ def _expire(
     repository: LogRepository,
     generation: int,
     grace_s: float,
+    guard: DiskGuard,
     *,
     prunes: bool,
     is_early: bool = False,
@@ -354,7 +391,8 @@ def _expire(
     remaining = [entry for entry in entries if entry not in expired]
     unused = {data_id for data_id, found in data_generations.items() if found <= generation}
     unused -= {entry.data_id for entry in remaining}
-    repository.remove(unused | {entry.id for entry in expired}, frees_space=prunes or bool(unused))
+    snapshot_ids = unused | {entry.id for entry in expired}
+    repository.remove(snapshot_ids, guard, frees_space=prunes or bool(unused))
     return remaining
 
 

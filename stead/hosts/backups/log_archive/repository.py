@@ -3,6 +3,8 @@
 The fields of a `LogEntry` are the tags of its snapshot. A base backup has two snapshots: its data,
 and then its entry, which is only saved if pg_basebackup has succeeded. Adding tags later would need
 an exclusive lock, which the stale lock of a lost host can block.
+
+The methods that take an exclusive lock have a `guard`, which can stop them (see locks.py).
 """
 
 from __future__ import annotations
@@ -15,12 +17,13 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final
 
 import msgspec
 from msgspec import Struct
 
 from stead.hosts.backups.data_set import DataSet
+from stead.hosts.backups.log_archive import locks
 from stead.hosts.backups.log_catalog import LOG_SUFFIX, LogEntry
 from stead.hosts.backups.newest_backup import SHORT_ID_LENGTH
 from stead.hosts.backups.programs import DiskGuard
@@ -30,7 +33,7 @@ from stead.hosts.backups.restic import (
     read_json_lines,
 )
 from steadlib.cli.console import warn
-from steadlib.errors import NotFoundError, UnavailableError
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.limits import GIB
 
 BASE_FILE: Final = "base.tar"
@@ -55,14 +58,10 @@ class LogRepository(Struct, frozen=True):
 
     def list_contents(self) -> tuple[list[LogEntry], dict[str, int]]:
         """Return the entries, and the generation of each snapshot that is only data."""
-        try:
-            result = self.restic.run("snapshots", "--json", "--no-lock", deadline_s=QUERY_TIMEOUT_S)
-        except NotFoundError:
-            return [], {}
-        rows = json.loads(result.output) or []
+        rows = self._list_snapshots()
         known_ids = {"", *(row["short_id"] for row in rows)}
         entries, generations = [], {}
-        for row in sorted(rows, key=lambda row: datetime.fromisoformat(row["time"])):
+        for row in rows:
             tags = dict(tag.partition("=")[::2] for tag in row.get("tags") or ())
             with suppress(ValueError, msgspec.ValidationError):  # Stead has not saved this one.
                 if REPAIRED_TAG in tags or tags.get("data_id", "") not in known_ids:
@@ -73,6 +72,31 @@ class LogRepository(Struct, frozen=True):
                     fields = tags | {"id": row["short_id"]}
                     entries.append(msgspec.convert(fields, LogEntry, strict=False))
         return entries, generations
+
+    def _list_snapshots(self) -> list[dict[str, Any]]:
+        try:
+            result = self.restic.run("snapshots", "--json", "--no-lock", deadline_s=QUERY_TIMEOUT_S)
+        except NotFoundError:
+            return []
+        rows = json.loads(result.output) or []
+        return sorted(rows, key=lambda row: datetime.fromisoformat(row["time"]))
+
+    def has_interrupted_cleanup(self) -> bool:
+        """Return whether the only locks are those of a cleanup by the last host that has saved."""
+        if not (found := locks.read_locks(self.restic)):
+            return False
+        rows = self._list_snapshots()
+        return bool(rows) and locks.are_left_by(found, rows[-1]["hostname"])
+
+    def remove_all_locks(self) -> None:
+        self.restic.run("unlock", "--remove-all", deadline_s=QUERY_TIMEOUT_S)
+
+    def is_in_use(self) -> bool:
+        """Remove the stale locks, and return whether another program may still hold one."""
+        if not locks.list_lock_ids(self.restic):
+            return False
+        self.restic.unlock()
+        return bool(locks.list_lock_ids(self.restic))
 
     def save_piece(
         self, entry: LogEntry, directory: Path, guard: DiskGuard, *, is_final: bool
@@ -111,21 +135,25 @@ class LogRepository(Struct, frozen=True):
             options = ("--stdin", "--stdin-filename=base.json", format_tags(entry))
             self.restic.run("backup", "--quiet", *options, stdin=file, deadline_s=QUERY_TIMEOUT_S)
 
-    def remove(self, snapshot_ids: Collection[str], *, frees_space: bool) -> None:
-        if snapshot_ids or frees_space:
-            self.restic.unlock()
+    def _run_exclusively(self, guard: DiskGuard, *arguments: str) -> None:
+        guard.check()
+        try:
+            self.restic.run(*arguments, guard=guard, deadline_s=PRUNE_TIMEOUT_S)
+        except ConflictError:
+            self.restic.unlock()  # Only this host can tell at once that its restic has ended.
+            raise
+
+    def remove(self, snapshot_ids: Collection[str], guard: DiskGuard, *, frees_space: bool) -> None:
         if snapshot_ids:
-            self.restic.run("forget", "--quiet", *snapshot_ids, deadline_s=PRUNE_TIMEOUT_S)
+            self._run_exclusively(guard, "forget", "--quiet", *snapshot_ids)
         if frees_space:
             # Repacking needs free space, and keeps the log from being saved.
             limit = min(
                 [REPACK_MAX, *(shutil.disk_usage(path).free // 4 for path in self.directories)]
             )
-            self.restic.run(
-                "prune", "--quiet", f"--max-repack-size={limit}", deadline_s=PRUNE_TIMEOUT_S
-            )
+            self._run_exclusively(guard, "prune", "--quiet", f"--max-repack-size={limit}")
 
-    def check_and_repair(self) -> None:
+    def check_and_repair(self, guard: DiskGuard) -> None:
         """Give up the snapshots whose files are missing, so that new ones do not rely on them."""
         try:
             self.restic.run("check", "--no-lock", deadline_s=PRUNE_TIMEOUT_S)
@@ -133,9 +161,8 @@ class LogRepository(Struct, frozen=True):
             self.restic.create()
         except UnavailableError as error:
             warn(f"repairing the log archive: {error}")
-            self.restic.unlock()
-            self.restic.run("repair", "index", "--no-cache", deadline_s=PRUNE_TIMEOUT_S)
-            self.restic.run("repair", "snapshots", "--forget", deadline_s=PRUNE_TIMEOUT_S)
+            self._run_exclusively(guard, "repair", "index", "--no-cache")
+            self._run_exclusively(guard, "repair", "snapshots", "--forget")
 
 
 def format_tags(entry: LogEntry) -> str:

@@ -100,6 +100,7 @@ def save_base(
     """Stream a base backup into the repository, and return its end and its size."""
     guard = TransferGuard(cancelled, *repository.directories)
     guard.check()
+    repository.restic.unlock()
     with client.start(*BASE_BACKUP, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         data_id, size = repository.save_base_data(process.stdout, chain.generation, guard)

@@ -7,10 +7,11 @@ and its packages.
 
 from __future__ import annotations
 
+import asyncio
 import json
 from base64 import b64encode
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
 from typing import Any, Final
@@ -44,7 +45,13 @@ from supervisor.model.backups.backup_state import (
     STATE_FILE,
     BackupState,
 )
-from supervisor.model.backups.log_state import LAG_MAX_S, LOG_STATE_FILE, LogState
+from supervisor.model.backups.log_state import (
+    LAG_MAX_S,
+    LEASE_FILE,
+    LEASE_FILE_S,
+    LOG_STATE_FILE,
+    LogState,
+)
 from supervisor.model.backups.tasks import (
     ArchiveLog,
     BackUp,
@@ -55,7 +62,7 @@ from supervisor.model.backups.tasks import (
     get_private_dir,
 )
 from supervisor.model.secrets import sealed
-from supervisor.model.spec.spec import Topology
+from supervisor.model.spec.spec import ServiceGroup, Topology
 from supervisor.service.instance import Service
 
 BACKUP_RETRY_S: Final = (15.0, 3600.0)
@@ -160,8 +167,9 @@ class ServiceBackups:
             return inf
         generation = (view.records.get(self._name).held or FIRST_GENERATION).number
         if login := self.find_archive_login(view, service):
-            work = partial(self._archive, backups, generation, login)
-            self._archiver.ensure((backups.place, backups.access_name, generation, login), work)
+            group = service.spec.service_group if service.spec.topology is Topology.LEADER else None
+            inputs = (backups.place, backups.access_name, generation, login, group)
+            self._archiver.ensure(inputs, partial(self._archive, backups, generation, login, group))
         else:
             self._archiver.cancel()
         due_at = self._find_due_time(view, service, generation)
@@ -362,13 +370,32 @@ class ServiceBackups:
         await run_task(self._host, task, say)
         view.records.save(self._name, settings_digest=digest)
 
-    async def _archive(self, backups: DeclaredBackups, generation: int, login: ServerLogin) -> None:
+    async def _archive(
+        self,
+        backups: DeclaredBackups,
+        generation: int,
+        login: ServerLogin,
+        led_group: ServiceGroup | None,
+    ) -> None:
         task = ArchiveLog(
             service=self._name,
             kind="postgresql",
             location=read_location(self._host, backups, self._name),
             generation=generation,
             login=login,
+            has_lease=led_group is not None,
         )
-        await run_task(self._host, task)
+        with ExitStack() as stack:
+            if led_group is not None:
+                renewal = self._renew_lease_file(led_group)
+                stack.callback(self._host.tasks.create_task(renewal, name="archive lease").cancel)
+            await run_task(self._host, task)
         raise UnavailableError("the archiver", "was stopped")
+
+    async def _renew_lease_file(self, group: ServiceGroup) -> None:
+        """Let the archiver clean up while this host leads. A supervisor that hangs stops it too."""
+        while True:
+            if self._host.leases.token(group) is not None:
+                with suppress(OSError):  # The worker may have yet to create the directory.
+                    (self._directory / LEASE_FILE).touch(mode=0o600)
+            await asyncio.sleep(LEASE_FILE_S / 5)

@@ -20,6 +20,7 @@ from supervisor.base import clock
 from tests.support.projects.archived_server import (
     Host,
     Server,
+    await_archived,
     create_work_dir,
     find_programs,
 )
@@ -65,18 +66,6 @@ def insert(database, number, *extra_statements):
 
 def read_orders(database):
     return [int(row) for row in database.query("SELECT number FROM orders ORDER BY number")]
-
-
-def await_archived(host):
-    """Wait until the archive covers everything that has been committed so far."""
-    now = clock.wall()
-
-    def is_archived():
-        state = host.read_state()
-        is_current = state.generation == host.database.generation and state.until > now
-        return is_current and not state.problem
-
-    until("the archive is current", is_archived, within_s=180, details=host.read_state)
 
 
 def test_each_restore_has_exactly_the_rows_committed_before_its_target_time(host):
