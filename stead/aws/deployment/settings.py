@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.aws.fleet_roles import list_roles
 from stead.aws.template.fleet import find_arch
 from stead.aws.template.network import VPC_CIDR
@@ -17,6 +18,7 @@ from stead.aws.template.settings import Domain, StackSettings, Target, name_host
 from stead.fleet.aws_roles import AwsRole, AwsSettings
 from stead.fleet.data_keys import PLACE_SUFFIX
 from stead.fleet.fleet_file import FleetFile
+from stead.hosts.backups.log_catalog import LOG_SUFFIX
 from stead.hosts.site_settings import NO_AUTHORITY
 from steadlib.errors import ConflictError, FormatError
 from supervisor.base.domain_names import can_be_certified
@@ -61,7 +63,19 @@ def build_settings(fleet: FleetFile, domains: Sequence[Domain]) -> StackSettings
         target=choose_target(fleet),
         domains=tuple(domains),
         has_certificate=bool(domains) and fleet.certificates != NO_AUTHORITY,
+        log_archives=tuple(list_log_archives(fleet)),
     )
+
+
+def list_log_archives(fleet: FleetFile) -> Iterator[str]:
+    """Yield the paths of the log archives that the file keeps in the fleet's own bucket."""
+    if fleet.backups.place or fleet.backups.is_declined:
+        return
+    for name, service in sorted(fleet.services.items()):
+        plan = fleet.plans.get(name)
+        package = plan.directory.name if plan else service.spec.ident.name
+        if package == POSTGRESQL and not (service.data.is_disposable or service.data.is_separate):
+            yield f"{fleet.name}{PLACE_SUFFIX}/{name}{LOG_SUFFIX}"
 
 
 def list_links(

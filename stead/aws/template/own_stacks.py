@@ -15,7 +15,7 @@ import msgspec
 from stead.aws.template.elements import Output, Resource, Template, ref
 from stead.aws.template.fleet import Fleet
 from stead.aws.template.network import select_zone
-from stead.aws.template.roles import Permissions
+from stead.aws.template.roles import BACKUP_PREFIX, Permissions
 from stead.aws.template.settings import FORMAT, StackRecord
 from stead.aws.template.stack import build_fleet_template, build_storage
 from stead.aws.template.volumes import DEPOT_GIB, build_tagged_volume
@@ -27,6 +27,9 @@ VOLUME_TYPE: Final = "AWS::EC2::Volume"
 # CloudFormation reads a large template from the bucket, and keeps its own copy.
 TEMPLATE_PREFIX: Final = "templates"
 PREVIEW_PREFIX: Final = "previews"  # A caller who may only plan writes here.
+# Each save of a log archive lists these directories, and leaves a file in both that is deleted
+# later. Their delete markers would slow the listings down. restic can rebuild the index.
+SHORT_LIVED_DIRECTORIES: Final = ("locks", "index")
 
 
 def to_fleet(record: StackRecord, bucket: str) -> Fleet:
@@ -80,13 +83,20 @@ def build_data_template(record: StackRecord, existing: Template | None) -> Templ
         {"Id": prefix, "Status": "Enabled", "Prefix": f"{prefix}/", "ExpirationInDays": 1}
         for prefix in (PREVIEW_PREFIX, TEMPLATE_PREFIX)
     ]
+    resources[BUCKET]["Properties"]["LifecycleConfiguration"]["Rules"] += [
+        _build_short_lived_rule(f"{BACKUP_PREFIX}/{archive}/{directory}/")
+        for archive in record.settings.log_archives
+        for directory in SHORT_LIVED_DIRECTORIES
+    ]
     if record.settings.has_depot:
         resources["DepotVolume"] = build_tagged_volume(fleet, "depot", 0, DEPOT_GIB)
     for name, item in resources.items():
         if "DeletionPolicy" in item:  # A failed change has stored nothing in what it has created.
             item["DeletionPolicy"] = "RetainExceptOnCreate"
         if existing is not None and name in existing["Resources"]:
-            resources[name] = _update_size(name, existing["Resources"][name], item)
+            old = existing["Resources"][name]
+            is_bucket = name == BUCKET
+            resources[name] = _add_rules(old, item) if is_bucket else _update_size(name, old, item)
     return {
         "AWSTemplateFormatVersion": "2010-09-09",
         "Description": f"Data of the fleet {fleet.ring}, managed by stead apply",
@@ -95,6 +105,24 @@ def build_data_template(record: StackRecord, existing: Template | None) -> Templ
         "Resources": (existing["Resources"] if existing else {}) | resources,
         "Outputs": {BUCKET: {"Description": "Bucket of the fleet", "Value": ref(BUCKET)}},
     }
+
+
+def _build_short_lived_rule(prefix: str) -> dict[str, object]:
+    return {
+        "Id": prefix,
+        "Status": "Enabled",
+        "Prefix": prefix,
+        "NoncurrentVersionExpiration": {"NoncurrentDays": 1},
+        "ExpiredObjectDeleteMarker": True,
+    }
+
+
+def _add_rules(old: Resource, new: Resource) -> Resource:
+    """Return the existing bucket with the lifecycle rules that it lacks."""
+    before, after = (item["Properties"]["LifecycleConfiguration"]["Rules"] for item in (old, new))
+    known = {rule["Id"] for rule in before}
+    rules = [*before, *(rule for rule in after if rule["Id"] not in known)]
+    return {**old, "Properties": old["Properties"] | {"LifecycleConfiguration": {"Rules": rules}}}
 
 
 def _update_size(name: str, old: Resource, new: Resource) -> Resource:

@@ -57,6 +57,8 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_https_next: bool = False
     domains: tuple[Domain, ...]
     has_certificate: bool
+    # The paths of PostgreSQL's log archives among the backups in the fleet's bucket.
+    log_archives: tuple[str, ...] = ()
 
     @property
     def targets(self) -> list[Target]:

@@ -19,7 +19,7 @@ from stead.hosts.backups.backup_job import Subject, record_run, run_steps
 from stead.hosts.backups.backup_settings import APPLICATION
 from stead.hosts.backups.data_set import DataSet
 from stead.hosts.backups.log_archive.archiver import Archiver, Pace
-from stead.hosts.backups.log_rules import ServerAddress
+from stead.hosts.backups.log_rules import FLEET_SAVE_S, ServerAddress
 from stead.hosts.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
 from steadlib.errors import NotFoundError
 from supervisor.base import clock
@@ -27,9 +27,8 @@ from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.log_state import LEASE_FILE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
-# The backup location must have a commit within seconds, because all hosts may be lost at once.
 # Each save is a snapshot, so the superseded ones expire sooner than in a project.
-PACE: Final = Pace(reading_s=0.9, save_s=2.0, retention_s=600.0, grace_s=600.0, prune_s=3600.0)
+PACE: Final = Pace(reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0)
 
 
 def back_up(task: BackUp) -> None:

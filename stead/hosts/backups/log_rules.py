@@ -18,6 +18,11 @@ DISK_SHARE: Final = 0.2
 PIECE_MAX: Final = 256 * MIB
 # The receiver fails at once if the server no longer has the log that it asks for.
 RECEIVER_FAILURES_MAX: Final = 3
+# A fleet's backups must have a commit within seconds, because all hosts may be lost at once.
+FLEET_SAVE_S: Final = 2.0
+# What restic asks of a bucket for each save: PUT and LIST requests, and the cheaper GET and HEAD.
+SAVE_WRITES_AND_LISTS: Final = 9
+SAVE_READS: Final = 4
 
 
 class ServerAddress(Struct, frozen=True):
@@ -59,6 +64,7 @@ class Chain(Struct, frozen=True, kw_only=True):
     pending: Mark | None = None
     saved: Mark = Mark()
     saved_version: str = ""  # This identifies the spool's contents at that time.
+    saved_id: str = ""  # The snapshot that has them.
     base: Mark | None = None
     base_size: int = 0
 

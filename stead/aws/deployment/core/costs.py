@@ -7,6 +7,7 @@ from typing import Final
 
 from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, DISK_GIB
 from stead.aws.template.settings import StackSettings
+from stead.hosts.backups.log_rules import FLEET_SAVE_S, SAVE_READS, SAVE_WRITES_AND_LISTS
 
 HOURS: Final = 730
 GIB_MONTH: Final = 0.08
@@ -15,6 +16,8 @@ BALANCER_HOUR: Final = 0.0225
 NAT_GATEWAY_HOUR: Final = 0.045
 HOSTED_ZONE_MONTH: Final = 0.50
 BUCKET_GIB_MONTH: Final = 0.023
+BUCKET_WRITE_OR_LIST: Final = 0.005 / 1000
+BUCKET_READ: Final = 0.0004 / 1000
 # The hourly price of each family's size `large`. The other sizes cost in proportion.
 LARGE_HOUR: Final = {
     "t3": 0.0832, "t3a": 0.0752, "t4g": 0.0672,
@@ -32,8 +35,14 @@ def find_hourly_price(instance_type: str) -> float | None:
     return LARGE_HOUR[family] * factor if family in LARGE_HOUR and factor else None
 
 
+def estimate_log_archive() -> float:
+    """Return the monthly cost of the requests for a database that always has new commits."""
+    each_save = SAVE_WRITES_AND_LISTS * BUCKET_WRITE_OR_LIST + SAVE_READS * BUCKET_READ
+    return HOURS * 3600 / FLEET_SAVE_S * each_save
+
+
 def describe_cost(settings: StackSettings, volumes_gib: int) -> str:
-    """Describe the cost with the smallest number of hosts, and without traffic or backups."""
+    """Describe the cost with the smallest number of hosts, and without traffic or stored backups."""
     default_type = DEFAULT_INSTANCE_TYPES[settings.arch]
     types = [default_type] if settings.has_depot else []
     disks_gib = DISK_GIB * len(types)
@@ -49,4 +58,8 @@ def describe_cost(settings: StackSettings, volumes_gib: int) -> str:
     monthly = HOURS * hourly + (disks_gib + volumes_gib) * GIB_MONTH
     monthly += HOSTED_ZONE_MONTH if settings.has_depot else 0
     unknown = sorted({name for name in types if find_hourly_price(name) is None})
-    return f"about ${monthly:.0f} a month" + "".join(f" plus {name}" for name in unknown)
+    text = f"about ${monthly:.0f} a month" + "".join(f" plus {name}" for name in unknown)
+    if settings.log_archives:
+        requests = len(settings.log_archives) * estimate_log_archive()
+        text += f" plus up to ${requests:.0f} for archiving a busy PostgreSQL's log"
+    return text

@@ -99,12 +99,16 @@ class LogRepository(Struct, frozen=True):
         return bool(locks.list_lock_ids(self.restic))
 
     def save_piece(
-        self, entry: LogEntry, directory: Path, guard: DiskGuard, *, is_final: bool
-    ) -> None:
+        self, entry: LogEntry, directory: Path, guard: DiskGuard, *, is_final: bool, parent: str = ""
+    ) -> str:
+        """Return the snapshot's ID. Without a `parent`, restic lists all snapshots to find one."""
         # Linking a segment changes its ctime. The last version of a piece trusts no time at all.
         comparison = "--force" if is_final else "--ignore-ctime"
         timeout_s = QUERY_TIMEOUT_S + SEGMENT_TIMEOUT_S * (entry.last - entry.first)
-        arguments = ("backup", "--quiet", comparison, format_tags(entry), str(directory))
+        options = [comparison, format_tags(entry)]
+        if parent and not is_final:
+            options.append(f"--parent={parent}")
+        arguments = ("backup", "--quiet", "--json", *options, str(directory))
         try:
             result = self.restic.run(*arguments, guard=guard, deadline_s=timeout_s)
         except UnavailableError as error:
@@ -114,6 +118,8 @@ class LogRepository(Struct, frozen=True):
             result = self.restic.run(*arguments, guard=guard, deadline_s=timeout_s)
         if not result.ok:
             raise UnavailableError(str(directory), f"cannot be read: {result.reason}")
+        snapshot_ids = (line.get("snapshot_id") for line in read_json_lines(result.output))
+        return str(next(filter(None, snapshot_ids), ""))
 
     def save_base_data(
         self, archive: IO[bytes], generation: int, guard: DiskGuard

@@ -14,6 +14,7 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -26,7 +27,7 @@ from stead.hosts.backups.log_archive.repository import LogRepository
 from stead.hosts.backups.log_catalog import LogEntry
 from stead.hosts.backups.log_rules import SEGMENT_SIZE, Chain, Reading
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
-from steadlib.errors import NotFoundError, ServiceError
+from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 
 SEGMENT_FILE: Final = re.compile(r"[0-9A-F]{24}(\.partial)?")
@@ -110,16 +111,23 @@ class Spool:
             device = self.directory.stat().st_dev
             is_apart = any(path.stat().st_dev != device for path in repository.directories)
             guard = DiskGuard(*repository.directories, is_strict=is_apart)
+            save = partial(repository.save_piece, entry, links[0].parent, guard, is_final=is_final)
             try:
-                repository.save_piece(entry, links[0].parent, guard, is_final=is_final)
+                saved_id = save(parent=chain.saved_id)
             except NotFoundError:  # The repository is new, or has been deleted.
                 chain = self.write_chain(replace(chain, base=None))
                 repository.restic.create()
-                repository.save_piece(entry, links[0].parent, guard, is_final=is_final)
+                saved_id = save()
+            except UnavailableError:
+                if not chain.saved_id:
+                    raise
+                chain = self.write_chain(replace(chain, saved_id=""))  # It may have been removed.
+                saved_id = save()
         # The last segment stays, because it tells the receiver where to resume.
         for link in links[:-1] if is_final else ():
             (self.segments_dir / link.name).unlink()
-        return self.write_chain(replace(chain, saved=chain.mark, saved_version=version))
+        chain = replace(chain, saved=chain.mark, saved_version=version, saved_id=saved_id)
+        return self.write_chain(chain)
 
     @contextmanager
     def _link_segments(self) -> Iterator[list[Path]]:

@@ -26,6 +26,7 @@ from tests.support.aws.account.policies import read_policy
 
 DOMAINS = (Domain("*.example.org", "Z1", True), Domain("example.org", "Z1", True), Domain("a.test"))
 NEVER = ('name = "shop"', 'name = "shop"\nbackup-at = "never"')
+ARCHIVED = ("separate-data = true", "")
 NO_VOLUME = (", volume_gib = 20", "")
 
 
@@ -204,6 +205,30 @@ def test_the_cost_is_the_sum_of_the_list_prices():
     assert "p5.48xlarge" in describe_cost(
         build_settings(parse("hosts = 2", 'instance_type = "p5.48xlarge"'), ()), 0
     )
+
+
+def test_the_cost_includes_the_requests_of_a_log_archive():
+    monthly = 730 * 1800 * (9 * 0.005 + 4 * 0.0004) / 1000
+    assert f"${monthly:.0f} " in describe_cost(build_settings(parse(*ARCHIVED), ()), 70)
+    for fleet in (parse(), parse(*ARCHIVED, *NEVER)):
+        assert f"${monthly:.0f} " not in describe_cost(build_settings(fleet, ()), 70)
+
+
+def test_an_existing_bucket_expires_the_old_locks_of_a_new_log_archive_after_a_day():
+    def list_short_lived(template):
+        bucket = template["Resources"]["RingBucket"]["Properties"]
+        return [
+            rule["Prefix"]
+            for rule in bucket["LifecycleConfiguration"]["Rules"]
+            if rule.get("NoncurrentVersionExpiration") == {"NoncurrentDays": 1}
+        ]
+
+    _, before = build_templates(parse())
+    _, after = build_templates(parse(*ARCHIVED), existing=before)
+    archive = "backups/shop.fleet/postgresql.log"
+    assert list_short_lived(before) == []
+    assert list_short_lived(after) == [f"{archive}/locks/", f"{archive}/index/"]
+    assert build_templates(parse(*ARCHIVED), existing=after)[1] == after
 
 
 def test_the_stack_policy_covers_exactly_the_types_of_the_templates():
