@@ -28,7 +28,9 @@ from supervisor.model.backups.log_state import LEASE_FILE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
 # Each save is a snapshot, so the superseded ones expire sooner than in a project.
-PACE: Final = Pace(reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0)
+PACE: Final = Pace(
+    reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0
+)
 
 
 def back_up(task: BackUp) -> None:

@@ -16,7 +16,7 @@ from typing import assert_never
 
 import msgspec
 
-from stead.fleet.data import converting, copying, restoring, saving
+from stead.fleet.data import converting, copying, restoring, saving, standby_log
 from stead.hosts.agent.dispatch import encode_failure
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
@@ -51,6 +51,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             result = restoring.read_checkpoint(task)
         case tasks.ArchiveLog():
             saving.archive_log(task, stop)
+        case tasks.FetchLog():
+            standby_log.fetch_log(task)
         case tasks.ListBackups():
             result = restoring.list_backups(task)
         case tasks.ReadNewestBackup():

@@ -99,6 +99,13 @@ def _find_longest_pieces(entries: Sequence[LogEntry]) -> dict[tuple[str, int], L
     return {(piece.chain, piece.first): piece for piece in pieces}
 
 
+def list_pieces_from(entries: Sequence[LogEntry], generation: int, segment: int) -> list[LogEntry]:
+    """Return the pieces that have this segment or later ones, and in any case the newest, last."""
+    own = [entry for entry in entries if entry.generation == generation]
+    pieces = sorted(_find_longest_pieces(own).values(), key=lambda item: (item.at, item.extent))
+    return [piece for piece in pieces if piece.last >= segment or piece is pieces[-1]]
+
+
 def _find_range(recovery: Recovery, entries: Sequence[LogEntry]) -> LogRange:
     """Return a recovery's period. A replaced host's later writes were never the project's data."""
     newer = (entry.at for entry in entries if entry.generation > recovery.generation and entry.at)

@@ -313,7 +313,11 @@ def get_election_status(host: Host, group: ServiceGroup) -> str:
         return "None"
     if host.leases.leader(group) is not None:
         return "ElectionFinished"
-    return "ElectionNoQuorum" if host.leases.missing_electors(group, electorate) else "ElectionInProgress"
+    return (
+        "ElectionNoQuorum"
+        if host.leases.missing_electors(group, electorate)
+        else "ElectionInProgress"
+    )
 
 
 # --- /census

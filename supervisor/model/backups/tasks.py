@@ -132,6 +132,13 @@ class ArchiveLog(Task[None], frozen=True, kw_only=True):
     has_lease: bool = False  # Whether the supervisor renews the lease file, because it leads.
 
 
+class FetchLog(Task[None], frozen=True, kw_only=True):
+    """Respond to the request of the standby at `port` for the archived log (log_requests.py)."""
+
+    generation: int
+    port: int
+
+
 class BackupRow(Struct, frozen=True, kw_only=True):
     id: str
     at: float
@@ -249,6 +256,7 @@ AnyTask = (
     BackUp
     | ReadCheckpoint
     | ArchiveLog
+    | FetchLog
     | ListBackups
     | ReadNewestBackup
     | Stage

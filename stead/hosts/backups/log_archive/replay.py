@@ -21,7 +21,6 @@ from stead.hosts.backups.log_archive.repository import BASE_FILE, LogRepository
 from stead.hosts.backups.log_catalog import Recovery
 from stead.hosts.backups.log_rules import SEGMENT_SIZE
 from stead.hosts.backups.programs import ProgramRunner
-from stead.hosts.backups.restic import list_label_options
 from steadlib.errors import ServiceError
 from steadlib.files import read_optional
 from steadlib.listing import summarize_names
@@ -124,9 +123,7 @@ def _download_log(
     segments, target = downloads / "segments", downloads / "piece"
     segments.mkdir(mode=0o700)
     for piece in recovery.pieces:
-        options = ("--no-cache", "--no-lock", f"--target={target}", piece.id)
-        repository.restic.run("restore", *list_label_options(target), *options, guard=runner.guard)
-        for path in [path for path in target.rglob("*") if path.is_file()]:
+        for path in repository.download_piece(piece, target, runner.guard):
             path.replace(segments / path.name)
     return segments
 

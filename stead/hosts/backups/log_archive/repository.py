@@ -30,6 +30,7 @@ from stead.hosts.backups.programs import DiskGuard
 from stead.hosts.backups.restic import (
     QUERY_TIMEOUT_S,
     Repository,
+    list_label_options,
     read_json_lines,
 )
 from steadlib.cli.console import warn
@@ -99,7 +100,13 @@ class LogRepository(Struct, frozen=True):
         return bool(locks.list_lock_ids(self.restic))
 
     def save_piece(
-        self, entry: LogEntry, directory: Path, guard: DiskGuard, *, is_final: bool, parent: str = ""
+        self,
+        entry: LogEntry,
+        directory: Path,
+        guard: DiskGuard,
+        *,
+        is_final: bool,
+        parent: str = "",
     ) -> str:
         """Return the snapshot's ID. Without a `parent`, restic lists all snapshots to find one."""
         # Linking a segment changes its ctime. The last version of a piece trusts no time at all.
@@ -120,6 +127,12 @@ class LogRepository(Struct, frozen=True):
             raise UnavailableError(str(directory), f"cannot be read: {result.reason}")
         snapshot_ids = (line.get("snapshot_id") for line in read_json_lines(result.output))
         return str(next(filter(None, snapshot_ids), ""))
+
+    def download_piece(self, piece: LogEntry, target: Path, guard: DiskGuard) -> list[Path]:
+        """Restore a piece below `target`, and return its files. The caller must move them away."""
+        options = ("--no-cache", "--no-lock", f"--target={target}", piece.id)
+        self.restic.run("restore", *list_label_options(target), *options, guard=guard)
+        return sorted(path for path in target.rglob("*") if path.is_file())
 
     def save_base_data(
         self, archive: IO[bytes], generation: int, guard: DiskGuard

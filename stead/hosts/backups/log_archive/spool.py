@@ -131,7 +131,10 @@ class Spool:
 
     @contextmanager
     def _link_segments(self) -> Iterator[list[Path]]:
-        """Link the segments under their final names, because the receiver renames them."""
+        """Link the segments under their final names, because the receiver renames them.
+
+        The timeline's history is saved with them, so that a standby on an earlier one can follow.
+        """
         directory = self.directory / "piece"
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
@@ -147,7 +150,10 @@ class Spool:
                 if link.stat().st_size != SEGMENT_SIZE:  # The receiver is still allocating it.
                     link.unlink()
                     break
-            yield sorted(directory.iterdir())
+            links = sorted(directory.iterdir())
+            for path in self.segments_dir.glob("*.history"):
+                (directory / path.name).hardlink_to(path)
+            yield links
         finally:
             shutil.rmtree(directory)
 

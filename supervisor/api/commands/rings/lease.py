@@ -33,7 +33,13 @@ from supervisor.cluster.lease.core.lease import (
     find_lagging_electors,
 )
 from supervisor.cluster.lease.electorate_changes import write_electorate
-from supervisor.cluster.lease.recovery import RecoveryPlan, describe_loss, measure_wait_s, plan_recovery, recover
+from supervisor.cluster.lease.recovery import (
+    RecoveryPlan,
+    describe_loss,
+    measure_wait_s,
+    plan_recovery,
+    recover,
+)
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.at_risk import read_risk_reason
 from supervisor.model.lifecycle.events import ServiceHealth

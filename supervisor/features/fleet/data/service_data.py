@@ -51,6 +51,7 @@ from supervisor.features.fleet.data.passing_files import PassingFiles
 from supervisor.features.fleet.data.pause import ClientPause, PausedClient
 from supervisor.features.fleet.data.planned_restart import PlannedRestart
 from supervisor.features.fleet.data.ring_view import RingView, Target
+from supervisor.features.fleet.data.standby_log import StandbyLog
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
@@ -77,6 +78,7 @@ class ServiceData:
         self._host, self._name, self._read_view, self._wake = host, name, read_view, wake
         self._service_name = name.partition(".")[0]
         self.backups = ServiceBackups(host, name, wake)
+        self._standby_log = StandbyLog(host, name, wake)
         self._migrator = Migrator()
         self._client_pause = ClientPause(read_view, wake)
         self._own_pause = PausedClient()
@@ -106,6 +108,7 @@ class ServiceData:
 
     def close(self) -> None:
         self.backups.stop()
+        self._standby_log.stop()
         self.planned_restart.cancel()
         self._transfer.cancel()
         self._handing_over.cancel()
@@ -168,6 +171,8 @@ class ServiceData:
         # Without a situation, the service has either not been prepared, or needs no protection.
         is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
         backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
+        login = self.backups.find_archive_login(view, service) if service is not None else None
+        due_at = min(due_at, self._standby_log.step(view, service, login))
         retries = (self._transfer.retry_at, self._handing_over.retry_at)
         migration_at = self._migrator.step(view, service)
         if self._own_pause.is_active:

@@ -16,8 +16,8 @@ from msgspec.structs import asdict
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError
 from supervisor.base import clock
 from supervisor.base.control.client import ignore
-from supervisor.features.fleet.data import backups, handlers, handover, service_data
-from supervisor.model.backups import tasks
+from supervisor.features.fleet.data import backups, handlers, handover, service_data, standby_log
+from supervisor.model.backups import log_requests, tasks
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from tests.support.sim.fleet.patches import get_loop
 
@@ -61,11 +61,14 @@ class DataWorker:
                 await asyncio.Event().wait()
             finally:
                 self._servers.pop(task.key)
+        if isinstance(task, tasks.ArchiveLog):
+            await asyncio.Event().wait()
         await asyncio.sleep(self._fleet.world.rng.uniform(*TASK_S))
         self._fleet.write_log(machine.name, f"| worker: {type(task).__name__} {task.service}")
         actions = {
             tasks.BackUp: self._back_up,
             tasks.ReadCheckpoint: self._read_checkpoint,
+            tasks.FetchLog: self._fetch_log,
             tasks.ListBackups: self._list,
             tasks.ReadNewestBackup: self._read_newest,
             tasks.Stage: self._stage,
@@ -99,6 +102,11 @@ class DataWorker:
         directory = tasks.get_private_dir(machine.root, task.service)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / STATE_FILE).write_text(json.dumps(asdict(state)))
+
+    def _fetch_log(self, machine, task):
+        var_dir = machine.root.service(task.service) / "var"
+        (var_dir / log_requests.RESPONSE_DIR).mkdir()
+        (var_dir / log_requests.REQUEST_FILE).unlink()
 
     def _read_checkpoint(self, _, task):
         own = (item.task for item in self._open(task) if item.task.owner == task.owner)
@@ -176,6 +184,6 @@ class DataWorker:
 def simulating_data_worker(fleet):
     worker = DataWorker(fleet)
     with ExitStack() as stack:
-        for module in (backups, handlers, handover, service_data):
+        for module in (backups, handlers, handover, service_data, standby_log):
             stack.enter_context(patch.object(module, "run_task", worker.run_task))
         yield worker
