@@ -63,15 +63,24 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             converting.convert(task)
         case tasks.Switch():
             result = restoring.switch(task)
+        case _:
+            result = run_move(task, stop)
+    return result
+
+
+def run_move(
+    task: tasks.TakeCopy | tasks.ServeCopies | tasks.FetchCopy, stop: threading.Event
+) -> object:
+    match task:
         case tasks.TakeCopy():
-            result = copying.take_copy(task)
+            return copying.take_copy(task)
         case tasks.ServeCopies():
             copying.serve_copies(task, stop)
         case tasks.FetchCopy():
             copying.fetch_copy(task)
         case _:
             assert_never(task)
-    return result
+    return None
 
 
 def main() -> None:

@@ -4,12 +4,16 @@ A *chain* is an unbroken stream of the log from one server to one host. Its entr
 and *pieces*, which are runs of log segments. A piece is saved repeatedly while it grows. Its last
 segment may be incomplete, so the next piece begins with that segment again.
 
+A new leader's chain *follows* that of the former leader: it begins with that chain's last segment.
+Until it has a base backup of its own, its moments are restored from those of the former chain.
+
 Times are Unix times by the database server's clock.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final
 
 from msgspec import Struct
@@ -28,6 +32,7 @@ class LogEntry(Struct, frozen=True, kw_only=True):
     A base backup has a `data_id`, needs the log from the segment `first`, and was complete `at`.
     A piece has the segments `first` to `last`. It reaches at least the log position `lsn`, and so
     contains the commits until `at`. `release` is the server's package, and `host` saved the entry.
+    `identity` is the server's system identifier and timeline, and `follows` the former chain.
     """
 
     id: str = ""
@@ -40,6 +45,8 @@ class LogEntry(Struct, frozen=True, kw_only=True):
     data_id: str = ""
     release: str = ""
     host: str = ""
+    identity: str = ""
+    follows: str = ""
 
     @property
     def extent(self) -> tuple[int, int, float]:
@@ -90,8 +97,46 @@ def list_recoveries(entries: Sequence[LogEntry]) -> list[Recovery]:
             elif needed and piece.first <= needed[-1].last <= piece.last:
                 needed.append(piece)
         if needed and needed[-1].lsn >= base.lsn:
+            needed += _list_following(needed[-1], pieces, entries)
             recoveries.append(Recovery(base=base, pieces=needed))
     return sorted(recoveries, key=lambda item: (item.generation, item.until, item.base.first))
+
+
+def _list_following(
+    end: LogEntry, pieces: Sequence[LogEntry], entries: Sequence[LogEntry]
+) -> list[LogEntry]:
+    """Return the pieces that continue a chain's `end` up to the next base backup."""
+    later = (piece for piece in pieces if piece.follows == end.chain and piece.at > end.at)
+    if (newest := max(later, key=lambda piece: piece.at, default=None)) is None:
+        return []
+    bases = (entry.at for entry in entries if entry.data_id and entry.chain == newest.chain)
+    next_base_at = min(bases, default=inf)
+    following: list[LogEntry] = []
+    for piece in (piece for piece in pieces if piece.chain == newest.chain):
+        if piece.first > (following[-1] if following else end).last:
+            break
+        following.append(piece)
+        if piece.at >= next_base_at and piece.at > end.at:
+            return following
+    if not following or following[-1].at <= end.at:
+        return []
+    return following + _list_following(following[-1], pieces, entries)
+
+
+def find_former_piece(
+    entries: Sequence[LogEntry], generation: int, identity: str
+) -> LogEntry | None:
+    """Return the archive's last piece, if it is from an earlier timeline of the same database."""
+    recovery = choose_recovery(entries, None, generation)
+    if recovery is None or not (piece := recovery.pieces[-1]).identity:
+        return None
+    (system, timeline), (own_system, own_timeline) = map(parse_identity, (piece.identity, identity))
+    return piece if system == own_system and timeline < own_timeline else None
+
+
+def parse_identity(identity: str) -> tuple[str, int]:
+    system, _, timeline = identity.partition("/")
+    return system, int(timeline, 16)
 
 
 def _find_longest_pieces(entries: Sequence[LogEntry]) -> dict[tuple[str, int], LogEntry]:

@@ -60,6 +60,7 @@ class Chain(Struct, frozen=True, kw_only=True):
     generation: int
     identity: str
     server: ServerAddress
+    follows: str = ""  # The former leader's chain, with whose last segment this one begins.
     mark: Mark = Mark()
     pending: Mark | None = None
     saved: Mark = Mark()
@@ -67,6 +68,11 @@ class Chain(Struct, frozen=True, kw_only=True):
     saved_id: str = ""  # The snapshot that has them.
     base: Mark | None = None
     base_size: int = 0
+
+    @property
+    def is_restorable(self) -> bool:
+        """Whether a base backup of this chain or of the former one can use its log."""
+        return self.base_size > 0 or bool(self.follows and self.mark.lsn)
 
     def is_continued_by(self, reading: Reading) -> bool:
         """Return whether a server has this log. One from a disk snapshot is behind it."""

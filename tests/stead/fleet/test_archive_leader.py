@@ -1,4 +1,4 @@
-"""Test in a simulated fleet what the supervisors do for the log archive of a group with a leader."""
+"""Test in a simulated fleet what the supervisors do for a replicated PostgreSQL's log archive."""
 
 import pytest
 

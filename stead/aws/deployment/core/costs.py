@@ -42,7 +42,7 @@ def estimate_log_archive() -> float:
 
 
 def describe_cost(settings: StackSettings, volumes_gib: int) -> str:
-    """Describe the cost with the smallest number of hosts, and without traffic or stored backups."""
+    """Describe the cost with the smallest number of hosts, without traffic or stored backups."""
     default_type = DEFAULT_INSTANCE_TYPES[settings.arch]
     types = [default_type] if settings.has_depot else []
     disks_gib = DISK_GIB * len(types)

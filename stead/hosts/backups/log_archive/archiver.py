@@ -29,6 +29,7 @@ from stead.hosts.backups.log_catalog import (
     SUPERSEDED_GRACE_S,
     LogEntry,
     choose_expired,
+    find_former_piece,
     list_recoveries,
 )
 from stead.hosts.backups.log_rules import (
@@ -196,6 +197,9 @@ class Archiver:
             or not self._can_resume()
         ):
             self._end_chain(chain, place)
+            # If this server has failed to send the former leader's log, do without it.
+            has_tried = chain is not None and chain.identity == reading.identity
+            former = None if has_tried else self._find_former(place, generation, reading.identity)
             chain = Chain(
                 id=secrets.token_hex(8),
                 place=place,
@@ -203,7 +207,7 @@ class Archiver:
                 identity=reading.identity,
                 server=address,
             )
-            self._spool.begin(chain)
+            chain = self._spool.begin(chain, former)
         elif self._receiver is not None and reading.received:
             previous, chain = chain, self._spool.record(replace(chain, server=address), reading)
             self._is_receiving = bool(chain.mark.lsn)
@@ -217,6 +221,15 @@ class Archiver:
             transfers.check_room(self._spool)
             self._receiver = Transfer(partial(transfers.receive_log, client, self._spool, chain))
             self._streaming.due_at = 0.0
+
+    def _find_former(self, place: str, generation: int, identity: str) -> LogEntry | None:
+        """Return the piece with which the former leader's chain ends, if this server follows it."""
+        if self._lease_file is None:
+            return None
+        with suppress(SteadError):  # The log must be received while the location is broken.
+            entries = self._host.open_repository(place).list_entries()
+            return find_former_piece(entries, generation, identity)
+        return None
 
     def _collect_receiver(self) -> None:
         if self._receiver is not None and self._receiver.future.done():
@@ -232,7 +245,7 @@ class Archiver:
 
     def _end_chain(self, chain: Chain | None, next_place: str) -> None:
         self._cancel_transfers()
-        if chain is not None and chain.base_size:
+        if chain is not None and chain.is_restorable:
             # The user may have left the former location because it is broken.
             with suppress(SteadError) if chain.place != next_place else nullcontext():
                 self._spool.save(chain, self._host.open_repository(chain.place))
@@ -251,7 +264,7 @@ class Archiver:
     def _save(self, chain: Chain) -> None:
         """Save the spool. In the default location, the log is no safer than in the spool."""
         is_behind = (chain.pending or chain.mark).lsn != chain.saved.lsn or not self._is_receiving
-        is_wanted = chain.place != DEFAULT_LOCATION and chain.base_size > 0 and is_behind
+        is_wanted = chain.place != DEFAULT_LOCATION and chain.is_restorable and is_behind
         is_due = self._saving.is_due and (is_wanted or self._saving.failures)
         if is_due or self._must_finish_piece():
             started_at, repository = clock.now(), self._host.open_repository(chain.place)

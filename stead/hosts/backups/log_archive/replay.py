@@ -18,7 +18,7 @@ from stead.hosts.backups.data_directory import chown_tree
 from stead.hosts.backups.database_backups import postgresql
 from stead.hosts.backups.database_backups.postgresql import DATA_SUBDIRECTORY, PSQL, SETTINGS_FILE
 from stead.hosts.backups.log_archive.repository import BASE_FILE, LogRepository
-from stead.hosts.backups.log_catalog import Recovery
+from stead.hosts.backups.log_catalog import Recovery, parse_identity
 from stead.hosts.backups.log_rules import SEGMENT_SIZE
 from stead.hosts.backups.programs import ProgramRunner
 from steadlib.errors import ServiceError
@@ -35,7 +35,6 @@ REPLAY_SETTINGS: Final = (
     "lc_messages=C",
     "log_min_messages=fatal",
     "restore_command=false",  # The segments are already in pg_wal.
-    "recovery_target_timeline=current",
     "recovery_target_action=promote",
 )
 # PostgreSQL only recognizes a moment by the first commit after it.
@@ -134,7 +133,10 @@ def _choose_target(server: ProgramRunner, recovery: Recovery, overshot_lsn: int)
     if overshot_lsn <= recovery.base.lsn:
         return [f"recovery_target_time={datetime.fromtimestamp(recovery.at, UTC).isoformat(' ')}"]
     lsn = recovery.base.lsn
-    timeline = int(min((server.directory / "pg_wal").iterdir()).name[:8], 16)
+    if recovery.base.identity:
+        _, timeline = parse_identity(recovery.base.identity)
+    else:  # The chains of earlier versions have only one timeline.
+        timeline = int(min((server.directory / "pg_wal").iterdir()).name[:8], 16)
     limits = (
         f"--timeline={timeline}",
         f"--start={format_lsn(lsn)}",
@@ -156,7 +158,11 @@ def _recover(server: ProgramRunner, recovery: Recovery, target: list[str]) -> Re
         status = read_optional(server.directory / "postmaster.pid", limit=PAGE_SIZE) or b""
         return status.split()[-1:] == [b"ready"]
 
-    command = ["postgres", "-D", ".", *(f"--{setting}" for setting in (*REPLAY_SETTINGS, *target))]
+    last, timeline = recovery.pieces[-1], "current"
+    if last.chain != recovery.base.chain:  # The log continues on a later leader's timeline.
+        timeline = str(parse_identity(last.identity)[1])
+    settings = (*REPLAY_SETTINGS, f"recovery_target_timeline={timeline}", *target)
+    command = ["postgres", "-D", ".", *(f"--{setting}" for setting in settings)]
     with server.serve(command, is_ready=is_promoted, stop=signal.SIGINT, timeout_s=math.inf):
         end, last_commit = server.run(*PSQL, f"--command={READ_END}").split("|")
         result = Replayed(max(recovery.until, float(last_commit)), int(end))

@@ -24,8 +24,9 @@ from msgspec.structs import replace
 from stead.hosts.backups import log_rules
 from stead.hosts.backups.log_archive import server
 from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.log_catalog import LogEntry
+from stead.hosts.backups.log_catalog import LogEntry, parse_identity
 from stead.hosts.backups.log_rules import SEGMENT_SIZE, Chain, Reading
+from stead.hosts.backups.log_timelines import name_segment
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
@@ -65,9 +66,14 @@ class Spool:
         write_atomic(self._chain_file, msgspec.json.encode(chain), mode=0o600)
         return chain
 
-    def begin(self, chain: Chain) -> Chain:
+    def begin(self, chain: Chain, former: LogEntry | None = None) -> Chain:
+        """Empty the spool. Have the receiver begin with the last segment of a `former` piece."""
         for path in self.segments_dir.iterdir():
             path.unlink()
+        if former is not None:
+            _, timeline = parse_identity(former.identity)
+            (self.segments_dir / f"{name_segment(timeline, former.last)}.partial").touch(0o600)
+            chain = replace(chain, follows=former.chain)
         return self.write_chain(chain)
 
     def list_segments(self) -> list[Path]:
@@ -125,7 +131,8 @@ class Spool:
                 saved_id = save()
         # The last segment stays, because it tells the receiver where to resume.
         for link in links[:-1] if is_final else ():
-            (self.segments_dir / link.name).unlink()
+            for name in (link.name, f"{link.name}.partial"):  # A timeline ends with a partial one.
+                (self.segments_dir / name).unlink(missing_ok=True)
         chain = replace(chain, saved=chain.mark, saved_version=version, saved_id=saved_id)
         return self.write_chain(chain)
 
@@ -167,4 +174,6 @@ def build_entry(chain: Chain, first: int) -> LogEntry:
         first=first,
         release=chain.server.release,
         host=socket.gethostname(),
+        identity=chain.identity,
+        follows=chain.follows,
     )

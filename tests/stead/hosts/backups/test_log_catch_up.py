@@ -1,6 +1,5 @@
-"""Test that a lagging standby replays to the end of the log archive, with real programs."""
+"""Test the log archive with standbys and across changes of the leader, with real programs."""
 
-import os
 import shutil
 import socket
 from contextlib import ExitStack, contextmanager
@@ -10,8 +9,9 @@ import pytest
 
 from stead.fleet.data.standby_log import respond
 from stead.hosts.backups.log_archive.catch_up import fetch_missing_log, read_replayed_position
-from stead.hosts.backups.log_catalog import choose_recovery
+from stead.hosts.backups.log_catalog import choose_expired, choose_recovery, list_ranges
 from stead.hosts.backups.programs import DiskGuard
+from supervisor.base import clock
 from tests.support.projects.archived_server import (
     Host,
     Server,
@@ -63,7 +63,7 @@ class Standby(Server):
         (var_dir / "wants-archive").touch()
         fetch = partial(fetch_missing_log, self.client, host.repository, self.generation)
         respond(self.owner.directory, self.owner.account, fetch)
-        assert os.listdir(var_dir) == ["archived-wal"]
+        assert list_names(var_dir) == ["archived-wal"]
         return var_dir / "archived-wal"
 
     def replay_and_lead(self, response, orders):
@@ -82,6 +82,10 @@ def primary():
     with create_work_dir() as directory, Server(directory, "fsync=off") as server:
         server.query("CREATE TABLE orders (number int)")
         yield server
+
+
+def list_names(directory):
+    return [path.name for path in directory.iterdir()]
 
 
 def create_host(server, name="host"):
@@ -121,7 +125,7 @@ def test_a_standby_that_is_ahead_gets_no_shorter_segment(primary):
                 await_archived(host)
             insert(primary, 2)
         response = standby.ask(host)
-        assert os.listdir(response) == ["DONE"]
+        assert list_names(response) == ["DONE"]
         standby.replay_and_lead(response, [1, 2])
 
 
@@ -149,7 +153,7 @@ def test_a_standby_that_has_missed_a_failover_follows_the_next_leaders_log(prima
         response = standby.ask(new)
 
         if has_diverged:
-            assert os.listdir(response) == ["FAILED"]
+            assert list_names(response) == ["FAILED"]
         else:
             standby.replay_and_lead(response, [1, 2, 3, 4])
             successor.restore(new.repository, choose_recovery(new.read_log(), None))
@@ -159,14 +163,14 @@ def test_a_standby_that_has_missed_a_failover_follows_the_next_leaders_log(prima
 def test_a_gap_and_a_broken_location_are_failures(primary):
     host = create_host(primary)
     with Standby(primary) as standby:
-        assert os.listdir(standby.ask(host)) == ["DONE"]  # Nothing has been archived yet.
+        assert list_names(standby.ask(host)) == ["DONE"]  # Nothing has been archived yet.
         insert(primary, 1, SWITCH_WAL)
         insert(primary, 2, SWITCH_WAL)
         with host.archive():
             await_archived(host)
-        assert os.listdir(standby.ask(host)) == ["FAILED"]
+        assert list_names(standby.ask(host)) == ["FAILED"]
         shutil.rmtree(primary.directory / "archive/keys")
-        assert os.listdir(standby.ask(host)) == ["FAILED"]
+        assert list_names(standby.ask(host)) == ["FAILED"]
 
 
 def test_saving_continues_after_the_previous_snapshot_has_been_removed(primary):
@@ -181,3 +185,57 @@ def test_saving_continues_after_the_previous_snapshot_has_been_removed(primary):
         await_archived(host)
     primary.restore(host.repository, choose_recovery(host.repository.list_entries(), None))
     assert read_orders(primary) == [1]
+
+
+def test_every_moment_around_two_failovers_can_be_restored(primary):
+    moments, orders = [], []
+
+    def write(server, *extra_statements):
+        orders.append(len(orders))
+        insert(server, orders[-1], *extra_statements)
+        moments.append((clock.wall(), [*orders]))
+
+    lease_file = primary.directory / "lease"
+    with Standby(primary) as second, Standby(primary) as third:
+        with (host := create_host(primary, "first")).archive(lease_file=lease_file):
+            await_archived(host)
+        with second.follow(primary), third.follow(primary):
+            write(primary, SWITCH_WAL)  # The leader is lost before it has saved these.
+            write(primary)
+        second.query("SELECT pg_promote()")
+        write(second)
+        with (host := create_host(second, "second")).archive(lease_file=lease_file):
+            await_archived(host)
+        with third.follow(second):
+            write(second)
+        third.query("SELECT pg_promote()")
+        write(third, SWITCH_WAL)
+        with (host := create_host(third, "third")).archive(lease_file=lease_file):
+            await_archived(host)
+            write(third)
+            await_archived(host)
+        entries = host.read_log()
+        assert len(list_ranges(entries)) == 1
+        assert not choose_expired(entries, clock.wall(), 0)
+        for at, expected in moments:
+            result = third.restore(host.repository, choose_recovery(entries, at))
+            assert (read_orders(third), result.differences) == (expected, [])
+
+
+def test_a_leader_that_lacks_the_archives_last_segment_begins_anew(primary):
+    lease_file = primary.directory / "lease"
+    with Standby(primary) as successor:
+        with (former := create_host(primary, "former")).archive(lease_file=lease_file):
+            await_archived(former)
+            for number in range(3):
+                insert(primary, number, SWITCH_WAL)
+            insert(primary, 3)
+            await_archived(former)
+        successor.query("SELECT pg_promote()")
+        insert(successor, 4)
+        with (new := create_host(successor, "new")).archive(lease_file=lease_file):
+            await_archived(new)
+        entries = new.read_log()
+        assert len(list_ranges(entries)) == 2
+        successor.restore(new.repository, choose_recovery(entries, None))
+        assert read_orders(successor) == [4]
