@@ -9,7 +9,7 @@ from tests.support.sim.fleet.fleet_files import add_host, apply, environ, fleet
 
 __all__ = ["environ", "fleet"]  # Fixtures.
 
-pytestmark = pytest.mark.simulation
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
 GROUP = ServiceGroup.parse("postgresql.default")
 BACKUP_TO = f'backup-to = "{LOCATION}"'
 FILE = f"""

@@ -42,6 +42,7 @@ def export(host):
 
 
 @pytest.mark.parametrize("lost", ["leader", "standby", "voter"])
+@pytest.mark.long
 def test_any_one_of_the_three_hosts_can_fail(fleet, hosts, lost):
     *members, voter = hosts
     apply(fleet, build_file(members, [voter]))
@@ -58,6 +59,7 @@ def test_any_one_of_the_three_hosts_can_fail(fleet, hosts, lost):
         assert leader.internals.leases.token(GROUP) == token
 
 
+@pytest.mark.long
 def test_the_group_is_founded_once_in_a_locked_ring(people, fleet, hosts):
     *members, voter = hosts
     fleet.publish("u/db/1", INIT)
@@ -84,6 +86,7 @@ def test_a_running_group_of_two_gets_the_voter_and_keeps_its_leader(fleet, hosts
     apply(fleet, export(voter), "--dry-run")
 
 
+@pytest.mark.long
 def test_the_voter_stays_until_it_leaves_the_file(fleet, hosts):
     members, spares = hosts[:2], [hosts[2], add_host(fleet)]
     # The first choice among both would be the other one.
@@ -104,6 +107,7 @@ def test_the_voter_stays_until_it_leaves_the_file(fleet, hosts):
     assert list_electors(members[0]) == list_ids([*members, successor])
 
 
+@pytest.mark.long
 def test_the_vote_follows_the_number_of_the_services_hosts(fleet, hosts):
     *members, voter = hosts
     apply(fleet, build_file(members, [voter]))
@@ -117,6 +121,7 @@ def test_the_vote_follows_the_number_of_the_services_hosts(fleet, hosts):
     assert list_electors(members[0]) == list_ids(members)
 
 
+@pytest.mark.long
 def test_the_voter_does_not_leave_while_the_leader_needs_its_vote(fleet, hosts):
     *members, voter = hosts
     apply(fleet, build_file(members, [voter]))

@@ -16,6 +16,7 @@ from stead.hosts.backups.log_catalog import (
     LogRange,
     choose_expired,
     choose_recovery,
+    find_former_piece,
     list_ranges,
 )
 from stead.hosts.backups.log_rules import Chain, Mark, Reading, ServerAddress, is_too_large
@@ -188,3 +189,38 @@ def test_base_backups_expire_from_the_oldest(start_s, needs_space, count):
     assert (
         choose_expired(entries, start_s + RETENTION_S, 0, needs_space=needs_space) == bases[:count]
     )
+
+
+def test_a_former_leaders_base_backup_restores_the_moments_before_the_next_one():
+    former = [make_base_backup(1, at=10), make_piece(1, 5, at=50)]
+    bridge = make_piece(5, 7, at=80, chain="b", follows="a")
+    base = make_base_backup(6, at=70, chain="b", follows="a")
+    later = make_piece(7, 9, at=3 * RETENTION_S, chain="b", follows="a")
+    entries = [*former, bridge, base, later]
+    assert choose_recovery([*former, bridge], None).pieces == [former[1], bridge]
+    assert choose_recovery(entries, at=40).pieces == [former[1]]
+    assert choose_recovery(entries, at=60).pieces == [former[1], bridge]
+    assert choose_recovery(entries, at=75).base == base
+    entries.append(make_base_backup(8, at=2 * RETENTION_S + DAY_S, chain="b", follows="a"))
+    assert choose_expired(entries, 3 * RETENTION_S, 0) == former
+
+
+def test_a_following_chain_with_a_gap_adds_no_moments():
+    entries = [make_base_backup(1, at=10), make_piece(1, 5, at=50)]
+    entries.append(make_piece(6, 7, at=80, chain="b", follows="a"))
+    assert list_ranges(entries) == [LogRange(0, 10, 50)]
+
+
+@pytest.mark.parametrize(
+    ("archived", "generation", "identity", "follows"),
+    [
+        ("7/00000009", 0, "7/0000000A", True),
+        ("7/00000009", 0, "7/00000009", False),
+        ("7/00000009", 0, "8/0000000A", False),
+        ("7/00000009", 1, "7/0000000A", False),
+        pytest.param("", 0, "7/0000000A", False, id="earlier-version"),
+    ],
+)
+def test_only_a_later_timeline_of_the_same_data_follows(archived, generation, identity, follows):
+    entries = [make_base_backup(1, at=10), make_piece(1, 5, at=50, identity=archived)]
+    assert (find_former_piece(entries, generation, identity) is not None) == follows
