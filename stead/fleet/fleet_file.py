@@ -608,10 +608,16 @@ def read_origin_key(entry: str, directory: Path, subject: str) -> str:
 
 
 def read_trusted_cas(settings: Fields, directory: Path) -> str:
-    if not (name := settings.text("certificates-trust", "")):
+    """Return the certificates that `certificates-trust` contains, or those of the file it names."""
+    if not (value := settings.text("certificates-trust", "")):
         return ""
+    if "-----BEGIN " in value:
+        if len(value.encode()) > TRUST_MAX:
+            cause = f"certificates-trust is larger than {TRUST_MAX} bytes"
+            raise FormatError(settings.subject, cause, next="keep only the CA's root certificate")
+        return value
     try:
-        return read_argument_text(directory / name, limit=TRUST_MAX)
+        return read_argument_text(directory / value, limit=TRUST_MAX)
     except SteadError as error:
         raise FormatError(settings.subject, f"certificates-trust: {error}") from None
 

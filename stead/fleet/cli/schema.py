@@ -107,7 +107,7 @@ def build_environment_tables() -> dict[str, Schema]:
         "certificates": describe(
             {**text, "examples": list(AUTHORITIES)}, "The certificate authority, or its ACME URL"
         ),
-        "certificates-trust": describe(text, "A certificate file that verifies a private CA"),
+        "certificates-trust": describe(text, "The PEM file or text that verifies a private CA"),
         "trusted-proxies": describe(TEXTS, "The networks of the load balancers or CDN in front"),
         "check-from-outside": describe(flag, "Whether commands visit the sites and public ports"),
         "backup-to": describe(text, "The bucket, SFTP server or directory for the backups"),

@@ -7,6 +7,7 @@ import pytest
 from hart.keys.format import generate_signing_pair
 from stead.fleet.fleet_file import is_fleet_file, parse_fleet_file, read_document
 from steadlib.errors import InputError
+from steadlib.limits import TRUST_MAX
 from tests.support.errors import raises_error
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/fleet-file.md"
@@ -93,6 +94,17 @@ def test_files_from_windows_give_the_same_result(tmp_path, encoding):
     inline = EXAMPLE.replace("users", f'origin_keys = ["""\n{key}\n"""]\nusers')
     by_path = EXAMPLE.replace("users", 'origin_keys = ["acme.pub"]\nusers')
     assert parse(tmp_path, by_path.replace("\n", "\r\n"), encoding) == parse(tmp_path, inline)
+
+
+def test_trusted_certificates_in_the_file_have_a_size_limit(tmp_path):
+    def parse_trust(text):
+        document = {"fleet": {"certificates-trust": text}}
+        return parse_fleet_file(document, str(tmp_path / "fleet.toml")).trusted_cas
+
+    largest = "-----BEGIN CERTIFICATE-----\n".ljust(TRUST_MAX, "A")
+    assert parse_trust(largest) == largest
+    with pytest.raises(InputError):
+        parse_trust(f"{largest}A")
 
 
 def test_a_secret_key_is_never_published(tmp_path):
