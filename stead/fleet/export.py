@@ -21,7 +21,7 @@ from __future__ import annotations
 import dataclasses
 from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -39,8 +39,9 @@ from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.inputs import render_rule
 from stead.fleet.sites import TRAFFIC_KEY
 from stead.fleet.verdicts import fetch_verdicts
+from stead.hosts.site_settings import NO_AUTHORITY
 from steadlib.cli.console import warn
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields
 from supervisor.cli.host.host_plan import (
     get_non_default_fields,
@@ -48,6 +49,8 @@ from supervisor.cli.host.host_plan import (
     list_possible_secrets,
     strip_secrets,
 )
+from supervisor.features.certificates.core.documents import INTERNAL_CA
+from supervisor.features.certificates.messages import ListCertificates
 from supervisor.features.fleet.core.comparison import Standing, without_keys
 from supervisor.features.fleet.core.declaration import (
     ConfigScope,
@@ -64,10 +67,14 @@ from supervisor.features.fleet.planning_messages import (
     GroupVerdict,
 )
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
+from supervisor.model.groups.config import hash_text
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceSpec, Topology
+
+# The export names this file if the ring lacks the declared trust. No apply succeeds without it.
+MISSING_TRUST_FILE: Final = "certificates-trust.pem"
 
 
 def export_fleet(ring: Ring) -> dict[str, Any]:
@@ -79,9 +86,19 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
     for group, facts in state.facts.groups.items():
         if facts.members and group not in (*declaration.list_groups(), NETWORK_GROUP):
             warn(f"{group} is not included, because it was loaded by hand")
-    if declaration.trust_hash:
-        warn("certificates-trust is not included; add it to [fleet], or the next apply removes it")
-    return export_declaration(ring, state, declaration)
+    document = export_declaration(ring, state, declaration)
+    if declaration.trust_hash and declaration.certificates not in (INTERNAL_CA, NO_AUTHORITY):
+        document["fleet"]["certificates-trust"] = export_trust(ring, state, declaration)
+    return document
+
+
+def export_trust(ring: Ring, state: RingState, declaration: Declaration) -> str:
+    """Return the certificates that verify the CA's server. The declaration has only their hash."""
+    if state.get_group(PROXY_GROUP).secrets:
+        authority = ring.send(ListCertificates(group=PROXY_GROUP)).authority
+        if authority and hash_text(authority.trust_anchor) == declaration.trust_hash:
+            return authority.trust_anchor
+    return MISSING_TRUST_FILE
 
 
 def export_declaration(ring: Ring, state: RingState, declaration: Declaration) -> dict[str, Any]:
@@ -93,8 +110,12 @@ def export_declaration(ring: Ring, state: RingState, declaration: Declaration) -
     }
     drafts |= {str(spec.service_group): GroupDraft(spec=spec.render()) for spec in specs}
     for group, facts in state.facts.groups.items():
-        if group in drafts:
-            drafts[group].config = facts.config or ""
+        if group not in drafts:
+            continue
+        if facts.config is None:  # A file without its values would delete them.
+            advice = "repeat the command, or export from another host with --on"
+            raise UnavailableError(f"the configuration of {group}", "cannot be read", next=advice)
+        drafts[group].config = facts.config
     document: dict[str, Any] = {
         "fleet": export_settings(declaration, state),
         "hosts": {key: list(host.roles) for key, host in declaration.hosts.items()},
@@ -364,12 +385,12 @@ def export_group(
         for path in ([*map(str, path)] for path in secrets):
             if export_key(document, group, path, roles, declaration):
                 config = without_keys(config, [path])
-    if verdict.unchecked_reason or verdict.error:  # Any value may be a secret.
-        warn(f"{group}: its values are omitted: {verdict.unchecked_reason or verdict.error}")
-        return
     # A secret setting is named in [keep] instead of [config], so an apply leaves its value alone.
     hidden, declared = frozenset(verdict.secret_keys), frozenset(verdict.declared_keys)
-    if not hidden and not declared:  # Only the values that came from a file can go back to Git.
+    if reason := verdict.unchecked_reason or verdict.error:  # Any value may be a secret.
+        warn(f"{group}: its keys are named in [keep], without their values: {reason}")
+        hidden, declared = list_possible_secrets(config), frozenset()
+    elif not hidden and not declared:  # Only the values that came from a file can go back to Git.
         is_from_file = facts.standing not in (None, Standing.DRIFTED)
         file_keys = [tuple(path) for path in facts.file_keys] if is_from_file else []
         hidden = list_possible_secrets(config, file_keys)
