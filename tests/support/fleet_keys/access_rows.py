@@ -17,6 +17,7 @@ from tests.support.sim.fleet.service import PACKAGE
 
 UPLOADS, MAIL = SERVICE_ROLES
 NO_ROLE = f"arn:aws:iam::{ACCOUNT}:role/nothing"
+SHARED, SEPARATE = (True, "web"), (False, "second")
 SECOND_SERVICE = """
 service.second = { ident = "t/web", roles = ["web"], update.min_healthy_time = "1s" }
 config."second.default".port = 8081
@@ -67,6 +68,20 @@ def find_data_owner(stage):
     return environment and Path(environment.get("MOUNTED_DATA", "web/data")).parent.name
 
 
+def declare_sharing(values, opposite_option):
+    return Row(
+        key="service.share_data",
+        path=("service", "second", "share_data"),
+        file=SECOND_SERVICE,
+        prepare=record_mounts,
+        observe=find_data_owner,
+        unset="second",
+        values=values,
+        dangling=A_FLAG,
+        undo=[command("svc", "load", "t/web", "--name=second", "--force", opposite_option)],
+    )
+
+
 ROWS = [
     Row(
         key="service.aws_role",
@@ -78,15 +93,6 @@ ROWS = [
         dangling=[NO_ROLE, "uploads"],
         undo=[reload("--aws-role="), delete_credentials, delete_role],
     ),
-    Row(
-        key="service.share_data",
-        path=("service", "second", "share_data"),
-        file=SECOND_SERVICE,
-        prepare=record_mounts,
-        observe=find_data_owner,
-        unset="second",
-        values=[(True, "web"), (False, "second")],
-        dangling=A_FLAG,
-        undo=[command("svc", "load", "t/web", "--name=second", "--force", "--no-share-data")],
-    ),
+    declare_sharing([SHARED, SEPARATE], "--no-share-data"),
+    declare_sharing([SEPARATE, SHARED], "--share-data"),
 ]

@@ -17,7 +17,6 @@ import dataclasses
 
 from msgspec import Struct
 
-from supervisor.cli.host.host_plan import plan_service_steps
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.document import Content
 from supervisor.model.spec.spec import ServiceSpec
@@ -81,9 +80,10 @@ def expects_hosts(name: str, content: Content) -> bool:
 
 def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
     """Return whether a service has a spec's settings, whether or not it is stopped."""
-    if wanted.desired is not current.desired:
-        wanted = dataclasses.replace(wanted, desired=current.desired)
-    return current == wanted or not list(plan_service_steps(current, wanted))
+    if current == wanted:
+        return True
+    # `other` has the fields of other programs, which no fleet file determines.
+    return current == dataclasses.replace(wanted, desired=current.desired, other=current.other)
 
 
 def is_untouched(managed: Managed, current: ServiceSpec) -> bool:
@@ -101,6 +101,4 @@ def build_spec(text: str, managed: Managed, current: ServiceSpec) -> ServiceSpec
     # `desired` is up or down. An operator's start or stop holds unless the file changes it.
     if wanted.desired is previous.desired:
         wanted = dataclasses.replace(wanted, desired=current.desired)
-    # The host turns this on by itself for a service that has always shared data.
-    share_data = wanted.share_data or (current.share_data and not previous.share_data)
-    return dataclasses.replace(wanted, other=current.other, share_data=share_data)
+    return dataclasses.replace(wanted, other=current.other)

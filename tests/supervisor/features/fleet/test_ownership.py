@@ -1,7 +1,9 @@
 """Which spec a host gives a declared service, and when it leaves the service alone."""
 
 import dataclasses
+from copy import copy
 
+import pytest
 from msgspec.structs import replace
 
 from supervisor.features.fleet.core.declaration import Declaration
@@ -12,9 +14,11 @@ from supervisor.features.fleet.core.ownership import (
     Switch,
     build_spec,
     expects_hosts,
+    has_settings,
     is_untouched,
     may_unload,
 )
+from supervisor.model.spec.spec import ServiceSpec
 from tests.support.sim.fleet.declarations import declare_service
 
 OLD, NEW, EDITED = (declare_service("web", ident=f"t/web/{version}") for version in (1, 2, 3))
@@ -42,10 +46,24 @@ def test_a_service_expects_hosts_only_if_its_role_is_declared():
     assert not expects_hosts("web", CONTENT)
 
 
-def test_a_new_spec_keeps_sharing_the_services_data():
-    current = dataclasses.replace(NEW.parse(), share_data=True)
+@pytest.mark.parametrize("name", [field.name for field in dataclasses.fields(ServiceSpec)])
+def test_every_setting_that_differs_is_a_manual_change(name):
+    changed = copy(NEW.parse())
+    object.__setattr__(changed, name, object())
+    is_left_to_others = name in ("desired", "other")
+
+    assert is_untouched(MANAGED, changed) == is_left_to_others
+    assert has_settings(NEW.parse(), changed) == is_left_to_others
+
+
+def test_a_service_that_shares_data_by_hand_is_left_alone():
+    assert not is_untouched(MANAGED, dataclasses.replace(NEW.parse(), share_data=True))
+
+
+def test_a_new_spec_keeps_the_fields_of_other_programs():
+    current = dataclasses.replace(NEW.parse(), other={"owner": "ann"})
     spec = build_spec(EDITED.spec, MANAGED, current)
-    assert spec == dataclasses.replace(EDITED.parse(), share_data=True)
+    assert spec == dataclasses.replace(EDITED.parse(), other={"owner": "ann"})
 
 
 def test_a_host_is_ahead_only_of_the_ancestors_of_its_revision():
