@@ -127,6 +127,7 @@ def apply_to_ring(
     setup = replace(setup, steps=(*setup.steps, *releases.steps))
     if options.dry_run:  # A real run is refused with these.
         plan.drift.extend(map(with_next, plan.secrets.obstacles))
+    plan.drift.extend(setup.drift)
     show_plan(plan, releases, options)
     revision, addresses = plan.state.fleet.revision, list[str]()
     if not options.dry_run:

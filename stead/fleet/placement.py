@@ -70,6 +70,7 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
     stack: OwnStack | None = None
     balancer_url: str = ""  # That of the load balancer in this stack.
+    drift: tuple[str, ...] = ()  # What a dry run has found wrong with this stack's resources.
 
 
 def list_namesakes(key: str, state: RingState) -> list[str]:

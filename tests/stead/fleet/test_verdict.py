@@ -1,11 +1,14 @@
 """`apply`, `status`, the dashboard's data and the incidents agree on what is wrong."""
 
 import json
-from unittest.mock import AsyncMock, patch
+from functools import partial
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.packages.site import Site
+from stead.fleet.placement import HostSetup
 from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.fleet_view import read_view
 from supervisor.features.fleet.verdict import listeners, status
@@ -261,8 +264,7 @@ def test_a_host_with_the_last_release_proves_only_what_it_has_tested(fleet, monk
     apply(fleet, FILE)
 
 
-@pytest.mark.parametrize("is_settled", [True, False])
-def test_a_responding_host_with_the_last_release_proves_nothing(fleet, monkeypatch, is_settled):
+def respond_like_the_last_release(fleet, monkeypatch):
     """That release has no requirements, and does not wait for a route that is on its way."""
 
     async def check_status(host, *_):
@@ -271,10 +273,38 @@ def test_a_responding_host_with_the_last_release_proves_nothing(fleet, monkeypat
 
     collect = fleet.hosts[0].internals.parts[Checker].collect
     monkeypatch.setattr(status, "check_status", check_status)
+
+
+@pytest.mark.parametrize("is_settled", [True, False])
+def test_a_responding_host_with_the_last_release_proves_nothing(fleet, monkeypatch, is_settled):
+    respond_like_the_last_release(fleet, monkeypatch)
     fleet.sites.statuses["web.default"] = 200 if is_settled else 503
 
     assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
     assert read_status(fleet, 12)["drift"]
+
+
+@pytest.mark.parametrize(("response", "finish_count"), [(200, 1), (503, 0)])
+def test_a_stack_is_finished_before_a_missing_verdict_is_reported(
+    fleet, monkeypatch, response, finish_count
+):
+    """Its last steps remove what the former services need, so only a failure holds them back."""
+    respond_like_the_last_release(fleet, monkeypatch)
+    finish = Mock()
+    monkeypatch.setattr("stead.fleet.apply.Site", partial(Site, finish=finish))
+    fleet.sites.statuses["web.default"] = response
+
+    assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
+    assert finish.call_count == finish_count
+
+
+def test_a_changed_stack_fails_the_dry_run_of_a_ring_that_matches(fleet, monkeypatch):
+    apply(fleet, FILE, "--dry-run")
+    monkeypatch.setattr("stead.fleet.apply.HostSetup", partial(HostSetup, drift=("a rule",)))
+
+    result = json.loads(apply(fleet, FILE, "--dry-run", "--json", code=12).stdout)
+
+    assert (result["steps"], result["drift"]) == ([], ["a rule"])
 
 
 def read_entrances(fleet):
