@@ -26,7 +26,7 @@ from stead.aws.deployment.settings import (
     list_certified_domains,
     list_links,
 )
-from stead.aws.deployment.stack_check import require_intact_stack
+from stead.aws.deployment.stack_check import check_stack, require_intact_stack
 from stead.aws.deployment.zones import find_domains, require_record
 from stead.aws.template.roles import BACKUP_PREFIX
 from stead.aws.template.settings import StackSettings
@@ -108,10 +108,7 @@ class StackApply:
         outdated = self._find_outdated(state)
         planned = self._plan(outdated, state)
         if options.dry_run:
-            if self._connections is None:
-                drift = [str(self._login_error)] if self._login_error else []
-                return show_plan_without_ring(fleet, [*planned, *ring_steps], drift, options)
-            return self._apply_to_ring(self._connections, planned)
+            return self._show_dry_run(planned, ring_steps)
         if planned and not options.yes:
             confirm(planned, can_prompt=options.can_prompt)
         self._prepare(outdated)
@@ -133,6 +130,20 @@ class StackApply:
             if self._change is not None:  # The failure may concern another service.
                 self._change.follow_target()
             raise
+
+    def _show_dry_run(self, planned: Sequence[Step], ring_steps: Sequence[Step]) -> int:
+        """Show the plan with the manual changes of the stack, and return the exit code."""
+        instances = list_instances(self._account, self._fleet)
+        problems = check_stack(self._account, self._fleet.name, instances) or ()
+        drift = [f"{problem.text}; next: {problem.next_step}" for problem in problems]
+        if self._connections is not None:
+            return self._apply_to_ring(self._connections, planned, drift)
+        if self._login_error is not None:
+            drift.append(str(self._login_error))
+        code = show_plan_without_ring(self._fleet, [*planned, *ring_steps], drift, self._options)
+        for line in drift:
+            warn(line)
+        return code
 
     @property
     def _depot_url(self) -> str:
@@ -241,7 +252,9 @@ class StackApply:
                 group = self._stacks.outputs[f"{role.id_prefix}Group"]
                 hosts.replace_instances(self._account, self._fleet.name, role.name, group)
 
-    def _apply_to_ring(self, connections: Connections, planned: Sequence[Step]) -> int:
+    def _apply_to_ring(
+        self, connections: Connections, planned: Sequence[Step], drift: Sequence[str] = ()
+    ) -> int:
         account, options = self._account, self._options
         endpoint = account.run(lambda aws: aws.endpoint("s3"))
         location = f"{endpoint}/{self._stacks.bucket}/{BACKUP_PREFIX}"
@@ -253,6 +266,7 @@ class StackApply:
         setup = HostSetup(
             depot_url=self._depot_url,
             steps=tuple(planned),
+            drift=tuple(drift),
             stack=stack,
             balancer_url=self._find_balancer_url(),
         )

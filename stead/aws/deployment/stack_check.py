@@ -19,6 +19,8 @@ from stead.aws.deployment.core.differences import (
     compare_gateways,
     compare_role,
 )
+from stead.aws.deployment.core.ingress import compare_groups, list_group_names
+from stead.aws.template.elements import Template
 from stead.aws.template.fleet import RING_TAG
 from stead.aws.template.own_stacks import read_mark
 from stead.aws.template.roles import POLICY_NAME
@@ -43,9 +45,12 @@ def check_stack(
         if (stack := stacks.fetch_idle_stack(account, name, may_wait=False)) is None:
             return None
         stacks.require_usable(stack)
-        mark = read_mark(name, stacks.fetch_template(account, stack))
-        settings = msgspec.convert(mark, StackRecord).settings
-        return list(_list_problems(account, settings, stack.outputs, instances))
+        template = stacks.fetch_template(account, stack)
+        settings = msgspec.convert(read_mark(name, template), StackRecord).settings
+        return [
+            *_list_problems(account, settings, stack.outputs, instances),
+            *_check_security_groups(account, stack, template),
+        ]
     except SteadError as error:
         text = f"the AWS resources cannot be checked: {error}"
         return [_build_problem(Level.UNVERIFIED, text, error.next or "stead status")]
@@ -74,6 +79,21 @@ def _list_problems(
         found = _fetch_role(account, role, outputs[f"{role.id_prefix}Group"], instances)
         for item in compare_role(settings, role, found):
             yield _report(f"the role {role.name}", item)
+
+
+def _check_security_groups(
+    account: Account, stack: stacks.Stack, template: Template
+) -> list[Problem]:
+    resources = account.read_pages(
+        "cloudformation", "ListStackResources", "StackResourceSummaries", StackName=stack.id
+    )
+    ids = {row["LogicalResourceId"]: row.get("PhysicalResourceId", "") for row in resources}
+    group_ids = {name: ids[name] for name in list_group_names(template)}
+    # Unlike `GroupIds`, a filter accepts the ID of a deleted group.
+    filters = [{"Name": "group-id", "Values": list(group_ids.values())}]
+    groups = account.read_pages("ec2", "DescribeSecurityGroups", "SecurityGroups", Filters=filters)
+    differences = compare_groups(template, group_ids, groups)
+    return [_build_problem(Level.FAILED, text, UNDO) for text in differences]
 
 
 def _fetch_role(

@@ -41,6 +41,7 @@ UNSCOPED_ACTIONS: Final = frozenset(
         "autoscaling:DescribePolicies",
         "ec2:DescribeInstances",
         "ec2:DescribeNatGateways",
+        "ec2:DescribeSecurityGroups",
         "ec2:DescribeVolumes",
         "elasticloadbalancing:DescribeTargetHealth",
         "route53:ListHostedZones",

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from stead.aws.deployment import hosts
 from stead.aws.deployment.account import Account
+from stead.aws.deployment.apply import StackApply
 from stead.aws.deployment.backup_key import provide_backup_key
 from stead.aws.deployment.hosts import await_healthy_target
 from stead.aws.deployment.instances import Instances
@@ -40,6 +41,7 @@ pytestmark = pytest.mark.slow
 HOSTS, DATA = "stead-hosts-shop", "stead-data-shop"
 LARGER = ("hosts = 2", "hosts = 3")
 NO_VOLUME = (", volume_gib = 20", "")
+APPLY_TO_RING = StackApply._apply_to_ring  # `ring_step` replaces it.
 
 
 def list_changing_calls(account, start=0):
@@ -442,6 +444,37 @@ def test_the_plan_policy_allows_a_dry_run_and_nothing_else(account):
         with Instances(caller, parse()) as instances, pytest.raises(DeniedError) as denied:
             instances.log_in(next(iter(instances.instances)))
     assert denied.value.thing == "AWS ec2-instance-connect:SendSSHPublicKey"
+
+
+def test_a_dry_run_with_the_plan_policy_reports_manual_changes(
+    account, ring_step, monkeypatch, capsys
+):
+    optional_keys = f'hosts = 2, scale_cpu = 50, service_roles = ["{ARNS[0]}"]'
+    edits = ("region =", "nat_gateways = 1, region =", "hosts = 2", optional_keys)
+    apply(*edits)
+    account.enforce(read_policy("plan", "shop"))
+
+    def read_ring(self):
+        self._connections = Mock()
+        return ring_step.state
+
+    def list_drift():
+        """Return what a dry run adds to the plan of a ring that responds."""
+        with monkeypatch.context() as patcher:
+            patcher.setattr(StackApply, "_read_ring", read_ring)
+            patcher.setattr(StackApply, "_apply_to_ring", APPLY_TO_RING)
+            patcher.setattr("stead.aws.deployment.apply.apply_through", lambda *row: row[3].drift)
+            return apply(*edits, dry_run=True)
+
+    assert list_drift() == ()
+    rule = account.cloud.list_resources("EC2::SecurityGroupIngress")[0]
+    account.cloud.resources.remove(rule)
+
+    (line,) = list_drift()
+    assert rule.properties["GroupId"] in line
+    capsys.readouterr()
+    assert apply(*edits, dry_run=True) == EXIT_DIFFERS  # No instance responds.
+    assert rule.properties["GroupId"] in capsys.readouterr().err
 
 
 def test_the_apply_policy_has_no_unused_action(account):

@@ -16,7 +16,7 @@ from supervisor.features.fleet.messages import FleetRevision, FleetStatus
 from tests.stead.aws.deployment.commands import apply, ring_step
 from tests.stead.aws.deployment.files import parse
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
-from tests.support.fleet_keys.aws_rows import ACCOUNT, GROUP, ROWS
+from tests.support.fleet_keys.aws_rows import ACCOUNT, GROUP, ROWS, delete, edit
 from tests.support.fleet_keys.situations import Situations
 from tests.support.supervisor.simulated_command import run_in_process
 from tests.support.waiting import until
@@ -88,7 +88,32 @@ def test_a_key_has_its_effect(row, stage):
     Situations(row, stage).run()
 
 
-def test_a_stack_that_cannot_be_read_is_unknown(stage, account):
+SSH = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 22, "CidrIp": "0.0.0.0/0"}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        edit("EC2::SecurityGroup", SecurityGroupIngress=[SSH]),
+        edit("EC2::SecurityGroupIngress", ToPort=9639),
+        delete("EC2::SecurityGroupIngress"),
+    ],
+    ids=["added", "edited", "deleted"],
+)
+def test_a_manual_change_of_an_ingress_rule_fails_both_commands(stage, change):
+    document = tomllib.loads(stage.file)
+    assert (stage.apply(document).returncode, stage.check().returncode) == (0, 0)
+
+    change(stage)
+
+    assert stage.check().returncode == EXIT_DIFFERS
+    assert stage.apply(document).returncode == UnavailableError.exit_code
+
+
+@pytest.mark.parametrize(
+    "action", ["autoscaling:DescribeAutoScalingGroups", "ec2:DescribeSecurityGroups"]
+)
+def test_a_stack_that_cannot_be_read_is_unknown(stage, account, action):
     def check():
         result = stage.check("--json")
         rows = json.loads(result.stdout)["requirements"]
@@ -98,6 +123,6 @@ def test_a_stack_that_cannot_be_read_is_unknown(stage, account):
     stage.apply(document)
     assert check() == (0, {"stack": "met"})
 
-    account.deny("autoscaling:DescribeAutoScalingGroups")
+    account.deny(action)
     assert check() == (EXIT_DIFFERS, {"stack": "unknown"})
     assert stage.apply(document).returncode == UnavailableError.exit_code
