@@ -118,6 +118,13 @@ def find_only_elector(stage):
     return name if leaders == [name] else None
 
 
+def add_two_electors(stage):
+    """One would not remove the effect, because the leader of two electors wins a tie."""
+    for hosts in (("h1", "h2"), ("h1", "h2", "h3")):
+        command("lease", "electorate", "web.default", *hosts, host=1)(stage)
+        stage.settle()
+
+
 def write_templates(stage):
     for name in ("one", "two"):
         files = {"hooks/run": RUN, **extend_config(source=name)}
@@ -253,7 +260,7 @@ ROWS = [
         unset=None,
         values=[(["b"], "h2"), (["c"], "h3")],
         dangling=[["nowhere"], ["spare"]],
-        undo=[command("lease", "electorate", "web.default", "h1", "h2")],
+        undo=[add_two_electors],
     ),
     Row(
         key="service.config_from",
