@@ -61,8 +61,10 @@ def artifact(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def build_with_host_binaries(plan_dir: Path, **options: str) -> Path:
     # A test can create the file `stop-slowly` to delay the next shutdown.
-    (plan_dir / "hooks/pre-stop").write_text(
+    hook = plan_dir / "hooks/pre-stop"
+    hook.write_text(
         "#!/bin/sh\nif rm {{sh pkg.svc_var_path}}/stop-slowly 2>/dev/null; then sleep 2; fi\n"
+        + (hook.read_text() if hook.exists() else "")
     )
     plan = tomllib.loads((plan_dir / "plan.toml").read_text())
     del plan["package"]["deps"]
@@ -327,7 +329,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artif
         # All hosts restart, and the leader is elected again although it has lost its data.
         group.run(leader, "lease", "pin", GROUP, group.get_id(leader))
         followers = [number for number in range(3) if number != leader]
-        for number in (*followers, leader):
+        for number in (leader, *followers):  # Otherwise, it might have the only copy of a commit.
             group.hosts[number].stop()
         shutil.rmtree(group.data(leader))
         offset = len(group.read_log(leader, "init"))
