@@ -33,9 +33,11 @@ if [ -e standby.signal ] && has_leader_changed_limits; then
 fi
 if [ "$role" = leader ] && [ -e "$var/leads" ]; then
   (flock -n 9 && { update_slots; update_standbys; }) 9>"$var/role.lock"
-  [ $? != 2 ] || fail "neither its followers nor other hosts can connect to this leader at $leader; check the firewalls"
+  [ $? != "$cut_off" ] || fail "neither its followers nor other hosts can connect to this leader at $leader; check the firewalls"
 elif [ "$role" = follower ] && [ -n "$leader" ]; then
   report_conditions
+  # The leader may have begun to name its standbys, or to bound its slots.
+  ! is_provisional || (flock -n 9 && read_role && has_switched && stream_from_leader) 9>"$var/role.lock"
 fi
 if [ -z "$leader" ]; then
   :

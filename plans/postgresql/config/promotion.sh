@@ -154,10 +154,10 @@ permit_loss() {
 # Begin the promotion. record_term waits for its end.
 promote() {
   system=$(read_system_id .)
-  rm -f "$var/not-promoted"
+  rm -f "$var/not-promoted" "$var/lossy"
   switch_to_leader
   read_claim || withhold_promotion "the electors have not recorded its term" "run stead lease status" || return
-  catch_up || { [ $? = 1 ] && is_lossy=true && permit_loss; } || return
+  catch_up || { [ $? = 1 ] && permit_loss && touch "$var/lossy"; } || return
   # The members that have responded will follow this server.
   responders=$(intersect "$(echo "$positions" | cut -d ' ' -f 4)" "$(list_members)")
   set -- $(choose_standbys "$mode" "$confirmations" "$(unite "$responders")" "$(subtract "$(list_members)" "$me")")
@@ -171,6 +171,8 @@ promote() {
 }
 
 record_term() {
+  is_lossy=false
+  [ ! -e "$var/lossy" ] || is_lossy=true
   sql -v ticks=5000 <<SQL
 SET statement_timeout = 0;
 $await_promotion
@@ -180,7 +182,7 @@ SELECT 'CREATE ROLE replication' WHERE to_regrole('replication') IS NULL \gexec
 SELECT format('COMMENT ON ROLE replication IS ''term %s''; ALTER ROLE replication SET stead.terms = %L;
     ALTER ROLE replication SET stead.lossy_term = %L',
     new_term, earlier[cardinality(earlier) - 97:] || $term || new_term,
-    CASE WHEN ${is_lossy:-false} THEN new_term ELSE coalesce($lossy_term, $term) END)
+    CASE WHEN $is_lossy THEN new_term ELSE coalesce($lossy_term, $term) END)
   FROM (SELECT greatest($term + 1, ${LEADER_TERM:-0}) AS new_term, array_remove($terms, $term) AS earlier) history \gexec
 SQL
 }

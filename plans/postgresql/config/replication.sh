@@ -131,7 +131,7 @@ END
 claim_slot() {
   own_name=$(name_standby "$me")
   has_slot="EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '$own_name')"
-  response=$(ask "$leader" "SELECT count(pg_create_physical_replication_slot('$own_name', true))
+  response=$(ask_leader "SELECT count(pg_create_physical_replication_slot('$own_name', true))
     WHERE NOT $has_slot AND current_setting('max_slot_wal_keep_size') <> '-1'
     AND current_setting('max_replication_slots')::int > (SELECT count(*) FROM pg_replication_slots) \gset
     SELECT CASE WHEN current_setting('synchronous_standby_names') ~* 'walreceiver' THEN 'walreceiver' ELSE '$own_name' END,
@@ -146,6 +146,8 @@ stream_from_leader() {
   claim_slot && replicate_from "$leader application_name=$name options=-cwal_sender_timeout=10s" \
     "$(describe_follower; echo "primary_slot_name = '$slot'")"
 }
+
+is_provisional() { grep -qe application_name=walreceiver -e "primary_slot_name = ''" "$var/role.conf"; }
 
 # Tell the leader what it cannot see (see select_members).
 report_conditions() {

@@ -17,10 +17,8 @@ get_noted() { echo "$note" | sed -n "s/^$1=//p"; }
 # Read the recorded note. A requested one may be recorded at any time, so it is awaited first.
 read_note() {
   note=
-  if [ -z "${GROUP_KEEPS_NOTE:-}" ]; then
-    rm -f "$var/leader-note.new"
-    return 0
-  fi
+  [ -n "${LEADER_TERM:-}" ] || [ -z "${GROUP_FOUNDER:-}" ] || return 1 # The lease has just ended.
+  [ -n "${GROUP_KEEPS_NOTE:-}" ] || return 0
   retry 5 is_note_recorded && note=$(sed 1d "$var/leader-note")
 }
 
@@ -82,7 +80,8 @@ is_cut_off() {
       AND state_change > now() - interval '8s')"
 }
 
-# Adapt the standbys to the members that stream. Exit with 2 if another member should lead instead.
+# Adapt the standbys to the members that stream. Exit with `cut_off` if another member should lead.
+cut_off=9
 update_standbys() {
   # ALTER SYSTEM would override the standbys, and make the claim false.
   if grep -qis '^ *synchronous_standby_names' postgresql.auto.conf; then
@@ -91,7 +90,7 @@ update_standbys() {
   read_note && streaming=$(list_streaming) || return 1
   if [ -z "$streaming" ] && grep -qs . "$var/standbys.conf"; then
     is_older "$var/leads" 5 || return 0 # The standbys of a new leader need a moment to connect.
-    ! is_cut_off || return 2
+    ! is_cut_off || return "$cut_off"
   fi
   choice=$(choose_standbys "$mode" "$confirmations" "$streaming" "$(subtract "$(list_members)" "$me")")
   set -- $choice

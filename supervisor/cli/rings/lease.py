@@ -118,20 +118,22 @@ def recover(group: str, root: str | None, yes: bool, wait_s: float | None, as_js
     No data is deleted, but writes that no remaining member has are missing afterwards.
     """
     reply = send(root, RecoverElection(group=group))
-    if reply.lost:
-        lost = ", ".join(reply.lost)
-        say(f"lost electors: {lost}")
-        say(f"new electors: {', '.join(reply.electors)}")
-        warn(f"if {lost} are only cut off, {reply.election.group} gets two leaders")
+    if reply.electors:
+        question = "continue without them?"
+        if lost := ", ".join(reply.lost):
+            question = "are these hosts off?"
+            say(f"lost electors: {lost}")
+            say(f"new electors: {', '.join(reply.electors)}")
+            warn(f"if {lost} are only cut off, {reply.election.group} gets two leaders")
         for line in reply.known_loss:
             say(line)
         warn("writes that neither a remaining member nor an archived log has will be missing")
-        if not yes and not (sys.stdin.isatty() and questions.confirm("are these hosts off?")):
-            advice = "make sure that those hosts are off, and run the command again with --yes"
+        if not yes and not (sys.stdin.isatty() and questions.confirm(question)):
+            advice = "make sure that any lost host is off, and run the command again with --yes"
             raise ConflictError("the recovery", "was not confirmed", next=advice)
         reply = send(root, RecoverElection(group=group, lost=reply.lost, wait_s=wait_s))
     else:
-        say(f"{reply.election.group} does not wait for a lost host, so there is nothing to recover")
+        say(f"{reply.election.group} has a leader that serves, so there is nothing to recover")
     show_election(reply.election, as_json=as_json)
 
 

@@ -95,7 +95,6 @@ class Leases(HostPart):
         self._leader_views: dict[ServiceGroup, LeaderView] = {}
         # The leases that this host keeps although it is at risk of termination.
         self._kept_at_risk: set[ServiceGroup] = set()
-        self._delivered_notes: dict[ServiceGroup, Note] = {}
         self._is_paused = False
         self._started_at = clock.now()
         self._enforcement = Enforcement(host, self.local_electors)
@@ -433,23 +432,24 @@ class Leases(HostPart):
     def _exchange_note(self, elector: LocalElector, now: float) -> bool:
         """Pass a leader's notes to and from its service, and return whether one may come soon."""
         group, service = elector.group, self._find_service(elector.group)
-        if elector.held_token is None or service is None:
+        if elector.held_token is None or service is None or service.run.prepared is None:
             return False
         var_dir = self.host.root.service(service.name) / "var"
-        # Unless the service is told of the note, it does not keep it true.
-        text: str | None = ""
-        if self.keeps_notes(group):
+        is_kept = self.keeps_notes(group) and service.run.prepared.templates.uses_note
+        if is_kept:
             text = note_files.read_request(var_dir, elector.held_token)
+        else:
+            text = ""  # This service would not keep the note true.
+            note_files.discard_request(var_dir)
         if text is not None:
             write = partial(Lease.write_note, text=text, now=now, written_at=int(clock.wall()))
             if elector.vote(write, self._save_leases):
                 self._sync.publish()
         snapshots = self.snapshots(elector.lease.electorate, group)
         note = elector.lease.get_recorded_note(now, snapshots)
-        if note is not None and note != self._delivered_notes.get(group):
+        if is_kept and note is not None:
             note_files.write_recorded(var_dir, note)
-            self._delivered_notes[group] = note
-        return service.reconfiguration.is_hook_running
+        return is_kept and service.reconfiguration.is_hook_running
 
     def _advance_lease(self, elector: LocalElector, electorate: Electorate, now: float) -> None:
         """Run the state machine once, then save and publish this host's vote if it changed."""

@@ -65,7 +65,7 @@ async def write_electorate(
 
 def _require_tiebreak(leases: Leases, group: ServiceGroup) -> None:
     """Refuse to change an electorate in which another host can lead without this one's vote."""
-    tiebreaker = leases.find_tiebreaker(group)
+    tiebreaker = leases.find_tiebreaker(group) or _find_possible_tiebreaker(leases, group)
     if tiebreaker is not None and tiebreaker != leases.own_member_id:
         name = leases.get_member_name(tiebreaker)
         raise ConflictError(
@@ -73,6 +73,18 @@ def _require_tiebreak(leases: Leases, group: ServiceGroup) -> None:
             f"has two members, so only its last leader, {name}, can change it",
             next=f"run the command on {name}; if that host is lost: stead lease recover {group}",
         )
+
+
+def _find_possible_tiebreaker(leases: Leases, group: ServiceGroup) -> MemberId | None:
+    """Return the other of two electors if it has been unreachable since it got this host's vote."""
+    elector = leases.local_electors.get(group)
+    if elector is None or not leases.keeps_notes(group):
+        return None
+    electorate, candidate = elector.lease.electorate, elector.lease.state.promised_to
+    is_pair = len(electorate.members) == 2
+    return (
+        candidate if is_pair and candidate in leases.missing_electors(group, electorate) else None
+    )
 
 
 def explain_absence(host: HostResources, member: MemberId) -> str:

@@ -95,8 +95,7 @@ class Electors(HostPart):
         if electorate is None or clock.now() < since + electorate.acceptor_duration_s:
             return
         leases = self._leases
-        leader = leases.census.leader(group)
-        if electorate.is_recovering and leader is not None and leader.serving:
+        if electorate.is_recovering and leases.find_serving_token(group) == token:
             with suppress(SteadError, OSError):
                 await write_electorate(
                     leases, group, electorate.members, size=electorate.size, is_recovering=False

@@ -19,16 +19,27 @@ REQUEST_NAME: Final = "leader-note.new"
 
 def read_request(var_dir: Path, token: int) -> str | None:
     """Return the text that the service wants to have recorded in this term, if it is valid."""
-    try:
-        # The directory belongs to the service, which must not make the supervisor read other files.
-        descriptor = os.open(var_dir / REQUEST_NAME, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-        with open(descriptor, "rb", buffering=0) as file:
-            content = file.read(NOTE_MAX + 1) or b""
-        term, _, text = content.decode().partition("\n")
-    except OSError, UnicodeDecodeError:
-        return None
-    return text if term == str(token) and len(content) <= NOTE_MAX else None
+    term, _, text = _read(var_dir / REQUEST_NAME).partition("\n")
+    return text if term == str(token) else None
+
+
+def discard_request(var_dir: Path) -> None:
+    (var_dir / REQUEST_NAME).unlink(missing_ok=True)
 
 
 def write_recorded(var_dir: Path, note: Note) -> None:
-    write_atomic(var_dir / RECORDED_NAME, f"{note.token}\n{note.text}".encode(), durable=False)
+    content = f"{note.token}\n{note.text}"
+    if _read(var_dir / RECORDED_NAME) != content:
+        write_atomic(var_dir / RECORDED_NAME, content.encode(), durable=False)
+
+
+def _read(path: Path) -> str:
+    """Return a file's text, or an empty string if it is missing, too long or not text."""
+    try:
+        # The directory belongs to the service, which must not make the supervisor read other files.
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        with open(descriptor, "rb", buffering=0) as file:
+            content = file.read(NOTE_MAX + 1) or b""
+        return content.decode() if len(content) <= NOTE_MAX else ""
+    except OSError, UnicodeDecodeError:
+        return ""

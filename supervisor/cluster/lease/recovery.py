@@ -39,9 +39,9 @@ def list_group_hosts(leases: Leases, group: ServiceGroup) -> list[MemberId]:
 
 
 def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
-    """Return the plan, or None unless the group has no serving leader for lack of some electors.
+    """Return the plan, or None unless the group lacks a quorum or a leader that has taken over.
 
-    They are either a majority, or have data without which no other member agrees to lead.
+    A member may refuse to take over without the data of another, even if no elector is lost.
     """
     host, electorate = leases.host, leases.electorate(group)
     if electorate is None:
@@ -49,14 +49,17 @@ def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
     reachable = host.ring.get_responsive_member_ids()
     lost = tuple(member for member in electorate.members if member not in reachable)
     has_quorum = not leases.missing_electors(group, electorate)
-    if not lost or (has_quorum and leases.find_serving_token(group)):
+    if has_quorum and leases.find_serving_token(group):
         return None
     members = [member for member in list_group_hosts(leases, group) if member in reachable]
     members.sort(key=lambda member: is_leaving(host.records, member))
+    electors = electorate.members
+    if lost:
+        electors = recovery.choose_electors(electorate, reachable, members)
     return RecoveryPlan(
         electorate=electorate,
         lost=lost,
-        electors=recovery.choose_electors(electorate, reachable, members) if members else (),
+        electors=electors if members else (),
         host_count=len(members),
     )
 
@@ -125,7 +128,7 @@ async def recover(
         for members in (plan.lost, plan.electors)
     )
     source = "an operator has confirmed" if is_requested else "the cloud has terminated them"
-    text = f"has made {electors} the electors, because {lost} are lost: {source}"
+    text = f"has made {electors} the electors, because {lost or 'some writes'} are lost: {source}"
     host.journal.write(
         "lease", group.service, f"this host {text}", level="warning", group=str(group)
     )

@@ -64,6 +64,10 @@ class Templates(Struct, frozen=True):
     def uses_founder(self) -> bool:
         return self.init_mentions(GROUP_FOUNDER)
 
+    @property
+    def uses_note(self) -> bool:
+        return any(template.mentions(GROUP_KEEPS_NOTE) for template in self.templates.values())
+
     def init_mentions(self, variable: str) -> bool:
         init = self.templates.get("hooks/init")
         return init is not None and init.mentions(variable)

@@ -13,7 +13,7 @@ from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.cluster_clients import CLIENT_ERRORS
 from tests.support.plans.data_fleet import start_data_fleet
-from tests.support.plans.scaling_cluster import start_scaling_cluster
+from tests.support.plans.scaling_cluster import mount_volume, start_scaling_cluster
 
 pytestmark = [
     pytest.mark.network,
@@ -162,18 +162,6 @@ def test_an_empty_replacement_does_not_prevent_a_synchronous_failover(tmp_path):
         lab.wait_for_writes()
         print(f"writes paused for at most {lab.measure_pause(began_at):.2f} s")
         lab.verify()
-
-
-@contextmanager
-def mount_volume(image, directory):
-    directory.mkdir(parents=True)
-    subprocess.run(["mkfs.ext4", "-q", image, "1G"], check=True)
-    subprocess.run(["mount", "-o", "loop", image, directory], check=True)
-    try:
-        (directory / "lost+found").rmdir()
-        yield directory
-    finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 @contextmanager

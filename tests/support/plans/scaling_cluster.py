@@ -3,6 +3,7 @@
 Each host has its own fake metadata service and API on the loopback interface of its namespace.
 """
 
+import subprocess
 import threading
 from contextlib import ExitStack, contextmanager, suppress
 from http.server import ThreadingHTTPServer
@@ -106,6 +107,18 @@ class ScalingCluster(Lab):
         """Return the longest time without a write. Call this after `wait_for_writes`."""
         times = [since, *(at for at, _, _ in self.writes if at > since)]
         return max(later - earlier for earlier, later in pairwise(times))
+
+
+@contextmanager
+def mount_volume(image, directory):
+    directory.mkdir(parents=True)
+    subprocess.run(["mkfs.ext4", "-q", image, "1G"], check=True)
+    subprocess.run(["mount", "-o", "loop", image, directory], check=True)
+    try:
+        (directory / "lost+found").rmdir()
+        yield directory
+    finally:
+        subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 @contextmanager
