@@ -260,6 +260,7 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
         # An electorate is adopted once a majority of its members votes under this version of it.
         is_adopted=not find_lagging_electors(electorate, host.leases.snapshots(electorate, group)),
         leader=leader[0] if leader is not None else "",
+        tiebreaker=(host.leases.find_tiebreaker(group) or b"").hex(),
         departing=departing,
     )
 

@@ -57,6 +57,7 @@ class ElectorateState(Struct, frozen=True, kw_only=True):
     manual_version: int = 0  # The last version of the document that an operator has written.
     is_adopted: bool = True  # Whether a majority of the members votes under this version.
     leader: str = ""
+    tiebreaker: str = ""  # Of two electors, the one that can lead without the other.
     # The hosts that the leader replaces, because they have left the ring or are at risk.
     departing: frozenset[str] = frozenset()
 
@@ -133,7 +134,7 @@ def decide(
     wanted = frozenset(declared.members)
     if not electorate.members:
         return _decide_first(wanted, ring)
-    if not _has_deciding_side(wanted, electorate.members, ring.reachable):
+    if not _has_deciding_side(wanted, electorate, ring.reachable):
         if declared.is_base_unused and electorate.version == declared.base_version:
             return _decide_fresh_start(wanted, ring)
         advice = "start those hosts; if they are lost, run stead lease recover, and apply again"
@@ -297,15 +298,16 @@ def _is_majority(members: frozenset[str], of: frozenset[str]) -> bool:
 
 
 def _has_deciding_side(
-    wanted: frozenset[str], current: frozenset[str], reachable: frozenset[str]
+    wanted: frozenset[str], electorate: ElectorateState, reachable: frozenset[str]
 ) -> bool:
     """Return whether the reachable electors are the one side of a partition that may write.
 
-    Of two equal halves, that is the one with the first elector that stays. One of two electors can
-    therefore remove the other, which is lost.
+    Of two equal halves, that is the one with the tiebreaker, or else with the first elector that
+    stays. One of two electors can therefore remove the other, which is lost.
     """
+    current = electorate.members
     if 2 * len(current & reachable) == len(current):
-        return min((current & wanted) or current) in reachable
+        return (electorate.tiebreaker or min((current & wanted) or current)) in reachable
     return _is_majority(reachable, current)
 
 
