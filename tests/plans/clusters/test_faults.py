@@ -127,7 +127,7 @@ def leader_keeps_crashing_while_its_standbys_lag(lab):
 
 
 def leader_restarts_while_its_standbys_lag(lab):
-    with lab.block_replication(lab.leader, lab.standbys):
+    with lab.freeze_receiver(lab.standbys[0]):
         lab.pass_time(2)
         lab.await_client()
         lab.control(lab.leader, "restart")
@@ -145,7 +145,8 @@ def leader_restarts_as_its_standbys_are_cut_off(lab):
 
 
 def leader_freezes(lab):
-    with lab.freeze(lab.leader):
+    # A suspended machine does not acknowledge packets either, so its clients notice.
+    with lab.freeze(lab.leader), lab.isolate(lab.leader):
         lab.pass_time(2)
         lab.await_client()
 
