@@ -137,6 +137,7 @@ class ServiceEntry(Struct, frozen=True, kw_only=True):
     electors: tuple[str, ...] = ()  # The roles whose hosts vote. Empty leaves the electorate alone.
     site: SiteEntry = SiteEntry()
     data: DataEntry = DataEntry()
+    states_electors: bool = False  # Whether it has `electors`, instead of the default.
     states_isolation: bool = False  # Whether it has its own `isolate`, instead of the fleet's.
     states_jobs: bool = False  # Whether it has `jobs`, instead of the default.
     states_publish: bool = False  # An empty `publish` says that its ports are meant to be closed.
@@ -548,6 +549,7 @@ def parse_services(
             electors=electors,
             site=parse_site(table),
             data=parse_data(table),
+            states_electors="electors" in table,
             states_isolation="isolate" in table,
             states_jobs="jobs" in table,
             states_publish="publish" in table,
@@ -608,10 +610,16 @@ def read_origin_key(entry: str, directory: Path, subject: str) -> str:
 
 
 def read_trusted_cas(settings: Fields, directory: Path) -> str:
-    if not (name := settings.text("certificates-trust", "")):
+    """Return the certificates that `certificates-trust` contains, or those of the file it names."""
+    if not (value := settings.text("certificates-trust", "")):
         return ""
+    if "-----BEGIN " in value:
+        if len(value.encode()) > TRUST_MAX:
+            cause = f"certificates-trust is larger than {TRUST_MAX} bytes"
+            raise FormatError(settings.subject, cause, next="keep only the CA's root certificate")
+        return value
     try:
-        return read_argument_text(directory / name, limit=TRUST_MAX)
+        return read_argument_text(directory / value, limit=TRUST_MAX)
     except SteadError as error:
         raise FormatError(settings.subject, f"certificates-trust: {error}") from None
 

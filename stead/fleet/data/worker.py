@@ -16,7 +16,7 @@ from typing import assert_never
 
 import msgspec
 
-from stead.fleet.data import converting, copying, restoring, saving
+from stead.fleet.data import converting, copying, restoring, saving, standby_log
 from stead.hosts.agent.dispatch import encode_failure
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
@@ -51,6 +51,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             result = restoring.read_checkpoint(task)
         case tasks.ArchiveLog():
             saving.archive_log(task, stop)
+        case tasks.FetchLog():
+            standby_log.fetch_log(task)
         case tasks.ListBackups():
             result = restoring.list_backups(task)
         case tasks.ReadNewestBackup():
@@ -61,15 +63,24 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             converting.convert(task)
         case tasks.Switch():
             result = restoring.switch(task)
+        case _:
+            result = run_move(task, stop)
+    return result
+
+
+def run_move(
+    task: tasks.TakeCopy | tasks.ServeCopies | tasks.FetchCopy, stop: threading.Event
+) -> object:
+    match task:
         case tasks.TakeCopy():
-            result = copying.take_copy(task)
+            return copying.take_copy(task)
         case tasks.ServeCopies():
             copying.serve_copies(task, stop)
         case tasks.FetchCopy():
             copying.fetch_copy(task)
         case _:
             assert_never(task)
-    return result
+    return None
 
 
 def main() -> None:

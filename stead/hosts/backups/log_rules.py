@@ -18,6 +18,11 @@ DISK_SHARE: Final = 0.2
 PIECE_MAX: Final = 256 * MIB
 # The receiver fails at once if the server no longer has the log that it asks for.
 RECEIVER_FAILURES_MAX: Final = 3
+# A fleet's backups must have a commit within seconds, because all hosts may be lost at once.
+FLEET_SAVE_S: Final = 2.0
+# What restic asks of a bucket for each save: PUT and LIST requests, and the cheaper GET and HEAD.
+SAVE_WRITES_AND_LISTS: Final = 9
+SAVE_READS: Final = 4
 
 
 class ServerAddress(Struct, frozen=True):
@@ -55,12 +60,19 @@ class Chain(Struct, frozen=True, kw_only=True):
     generation: int
     identity: str
     server: ServerAddress
+    follows: str = ""  # The former leader's chain, with whose last segment this one begins.
     mark: Mark = Mark()
     pending: Mark | None = None
     saved: Mark = Mark()
     saved_version: str = ""  # This identifies the spool's contents at that time.
+    saved_id: str = ""  # The snapshot that has them.
     base: Mark | None = None
     base_size: int = 0
+
+    @property
+    def is_restorable(self) -> bool:
+        """Whether a base backup of this chain or of the former one can use its log."""
+        return self.base_size > 0 or bool(self.follows and self.mark.lsn)
 
     def is_continued_by(self, reading: Reading) -> bool:
         """Return whether a server has this log. One from a disk snapshot is behind it."""

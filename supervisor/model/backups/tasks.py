@@ -129,6 +129,14 @@ class ArchiveLog(Task[None], frozen=True, kw_only=True):
 
     generation: int
     login: ServerLogin
+    has_lease: bool = False  # Whether the supervisor renews the lease file, because it leads.
+
+
+class FetchLog(Task[None], frozen=True, kw_only=True):
+    """Respond to the request of the standby at `port` for the archived log (log_requests.py)."""
+
+    generation: int
+    port: int
 
 
 class BackupRow(Struct, frozen=True, kw_only=True):
@@ -248,6 +256,7 @@ AnyTask = (
     BackUp
     | ReadCheckpoint
     | ArchiveLog
+    | FetchLog
     | ListBackups
     | ReadNewestBackup
     | Stage
