@@ -321,14 +321,23 @@ class ReleaseFinder:
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")
-            sharers = self._list_sharers(name)
-            if any(needs_synchronous_release(self._fleet, self._state, item) for item in sharers):
+            if any(map(self._is_due_for_standbys, self._list_sharers(name))):
                 return self._build(name, "its release can lose commits in a failover")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
                 f"to build it again: stead apply fleet.toml --rebuild {name}"
             )
         return recorded
+
+    def _is_due_for_standbys(self, name: str) -> bool:
+        """Return whether a PostgreSQL needs a new release, and its hosts are ready for that.
+
+        Hosts of an older Stead cannot name the collation. On AWS, only an apply upgrades them.
+        """
+        if not needs_synchronous_release(self._fleet, self._state, name):
+            return False
+        server = find_server(self._fleet, self._state, name)
+        return server is None or self._fetch_collation(server, server.release) is not None
 
     def _list_sharers(self, name: str) -> list[str]:
         """Return the services that get the same build as this one, including itself."""

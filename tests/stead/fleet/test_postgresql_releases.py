@@ -120,6 +120,11 @@ def test_only_an_old_release_with_standbys_is_rebuilt(needs, hosts, is_rebuilt):
     assert (str(releases.idents["db"]) != needs.release) == is_rebuilt
 
 
+def test_the_rebuild_does_not_block_the_apply_that_upgrades_the_hosts():
+    file = build_file()
+    assert not find_releases(file, build_state(file, OLD), collations={}).steps
+
+
 def test_a_single_server_with_the_same_plan_does_not_prevent_the_rebuild():
     file = build_file(others=["analytics"])
     assert str(find_releases(file, build_state(file, OLD)).idents["db"]) != OLD.release

@@ -93,6 +93,8 @@ class ScalingCluster(Lab):
                     f"postgresql://postgres:{self.password}@{hosts}?target_session_attrs=read-write"
                 )
                 options = {"autocommit": True, "connect_timeout": 2, "tcp_user_timeout": 2000}
+                # Otherwise, a commit would wait forever for a host that was lost meanwhile.
+                options |= {"keepalives_idle": 1, "keepalives_interval": 1}
                 with suppress(psycopg.Error), psycopg.connect(url, **options) as connection:
                     self._write_until_failure(connection)
 
