@@ -299,12 +299,12 @@ def test_an_asynchronous_standby_leads_only_within_the_bound(tmp_path, lag_mib, 
     with start_fault_cluster(tmp_path, VOTER, "settings.synchronous_standby_names=") as lab:
         note = lab.get_path(lab.leader, "var/leader-note")
         lab.until("the standby may take over", lambda: " " in note.read_text())
-        before = note.read_text()
+        floor = note.read_text().splitlines()[-1]
         with lab.block_replication(lab.leader, lab.standbys if lag_mib else [2]):
             if lag_mib:
                 message = f"repeat('x', {lag_mib << 20})"
                 lab.query(lab.leader, f"SELECT pg_logical_emit_message(true, 'lag', {message})")
-                lab.until("the leader has noted its position", lambda: note.read_text() != before)
+                lab.until("the leader has noted its position", lambda: floor not in note.read_text())
             lab.power_off(lab.leader)
         if is_replaced:
             lab.await_client()
