@@ -144,8 +144,8 @@ def test_members_without_data_create_no_second_cluster(program, tmp_path):
             )
 
 
-def test_an_empty_postgresql_member_blocks_a_failover_if_its_host_is_lost(tmp_path):
-    """The survivors cannot tell whether the new member has since confirmed a commit."""
+def test_an_empty_postgresql_member_prevents_no_failover_if_its_host_is_lost(tmp_path):
+    """The leader's note shows that the new member has confirmed no commit."""
     with start_cluster(PostgreSQL, tmp_path) as lab:
         lab.add_host(3)
         leader = next(number for number in range(3) if lab.call_client(number, "is_leader"))
@@ -160,17 +160,10 @@ def test_an_empty_postgresql_member_blocks_a_failover_if_its_host_is_lost(tmp_pa
             time.sleep(5)  # The other hosts learn of the new member.
             assert lab.network.address(3) not in members.read_text()
             lab.crash(3)
-        lab.until("it counts", lambda: lab.network.address(3) in members.read_text())
+        lab.until("it is listed", lambda: lab.network.address(3) in members.read_text())
         lab.crash(leader)
         lab.run("ring", "depart", f"h{leader}")
-        lab.until(
-            "the elected member declines promotion",
-            lambda: any("accept-data-loss" in lab.read_log(n, "reconfigure") for n in survivors),
-        )
-        assert not any(lab.call_client(number, "is_leader") for number in survivors)
 
-        for number in survivors:
-            (lab.root(number).service(lab.name) / "var/accept-data-loss").touch()
         lab.wait_for_writes()
         lab.boot(3)
         lab.verify()
