@@ -221,6 +221,12 @@ class Cluster:
 
         self.until(f"all members are ready and have the sum {total}", is_replicated)
 
+    def wait_for_standbys(self, leader: int) -> None:
+        note = self.root(leader).service("postgresql") / "var/leader-note"
+        members = " ".join(sorted(map(self.get_id, range(3))))
+        claim = f"members={members}\ncopies=2\n"
+        self.until("the standbys are on record", lambda: claim in note.read_text())
+
     def wait_for_new_leader(self, former: int) -> int:
         self.until("a new leader accepts writes", lambda: self.leader() not in (None, former))
         leader = self.leader()
@@ -242,6 +248,8 @@ def start_cluster(base: Path, artifact: Path, **options: str) -> Iterator[Cluste
                 "acme/postgresql", wait_s=0, force=host is first, topology="leader", **options
             )
         group.wait_for_sum(1)
+        if (group.root(0).service("postgresql") / "config/standbys.sh").exists():
+            group.wait_for_standbys(0)
         yield group
 
 
@@ -317,6 +325,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artif
         assert total >= acknowledged > 1
         assert group.sql(leader, "INSERT INTO t VALUES (2) RETURNING n") == "2"
         group.wait_for_sum(total + 2)
+        group.wait_for_standbys(leader)
 
         # The next leader crashes, and rejoins after it has missed a write.
         group.crash(leader)
@@ -325,6 +334,7 @@ def test_followers_replicate_and_take_over_from_the_leader(tmp_path: Path, artif
         (group.data(lost) / f".s.PGSQL.{group.ports[lost]}.lock").write_text("")  # A power loss.
         group.hosts[lost] = group.boot(lost)
         group.wait_for_sum(total + 6)
+        group.wait_for_standbys(leader)
 
         # All hosts restart, and the leader is elected again although it has lost its data.
         group.run(leader, "lease", "pin", GROUP, group.get_id(leader))
@@ -390,8 +400,8 @@ def test_diverged_former_leader_rejoins_and_keeps_its_data(tmp_path: Path, artif
         obstacle.unlink()
         group.wait_for_sum(1)
         assert (aside / "original").exists()
-        # Both may have commits that the asynchronous leader acknowledged.
-        assert not (aside / "STEAD_DISPOSABLE").exists()
+        # Its successor had every acknowledged commit, which is not known of the earlier directory.
+        assert (aside / "STEAD_DISPOSABLE").exists()
         (earlier,) = aside.parent.glob("pgdata.diverged.*/earlier")
         shutil.rmtree(earlier.parent)
 
@@ -430,19 +440,15 @@ def test_outdated_data_is_replaced_but_another_database_is_not(
 
 
 def enable_synchronous_replication(group: Cluster) -> None:
-    settings = {
-        "synchronous_standby_names": "*",
-        "wal_receiver_timeout": "8s",
-        "wal_sender_timeout": "8s",
-    }
+    """Make commits wait even if there is no standby."""
     for number in range(3):
-        (group.data(number) / "postgresql.auto.conf").write_text(
-            "".join(f"{name} = '{value}'\n" for name, value in settings.items())
-        )
+        with group.root(number).user_config("postgresql").open("a") as file:
+            file.write(SYNCHRONOUS)
+        (group.data(number) / "postgresql.auto.conf").write_text("wal_receiver_timeout = '8s'\n")
+    for number in range(3):
+        file = group.root(number).service("postgresql") / "config/postgresql.conf"
+        group.until("the setting is applied", lambda file=file: "ANY 1" in file.read_text())
         os.kill(group.hosts[number].service_status("postgresql")["pid"], signal.SIGHUP)
-    group.until(
-        "replication is synchronous", lambda: group.sql(0, "SHOW synchronous_standby_names") == "*"
-    )
 
 
 @needs_postgresql
@@ -698,7 +704,7 @@ def test_followers_start_with_a_lower_connection_limit(tmp_path: Path, artifact:
         def reports_higher_limit(number: int) -> bool:
             return "max_connections = 100" in str(group.hosts[number].service_status("postgresql"))
 
-        group.until("the follower reports its higher limit", lambda: reports_higher_limit(1))
+        group.until("the follower uses it", lambda: group.sql(1, "SHOW max_connections") == "50")
         assert not reports_higher_limit(0)
 
         # The next leader still has the higher limit, so host 0 must raise its own again.

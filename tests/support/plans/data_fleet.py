@@ -165,7 +165,7 @@ class DataFleet(ThreeTiers):
     def command(self, *arguments, code=0, on=None):
         result = stead(*arguments, env=self.list_variables(on), timeout=1200)
         print(f"$ stead {' '.join(arguments)}\n{result.out}{result.err}", flush=True)
-        assert result.code == code, self.describe()
+        assert result.code == code, f"{result}\n{self.describe()}"
         return result
 
     def write_file(self):
