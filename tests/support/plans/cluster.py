@@ -39,7 +39,7 @@ class Lab:
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(host_count))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()
-        self.password = "first"
+        self.password, self.deadline_s = "first", DEADLINE_S
         self.numbers, self.acknowledged = count(), []
         self.is_over = threading.Event()
 
@@ -157,7 +157,12 @@ class Lab:
     def until(self, what, check):
         errors = (*NOT_READY, *CLIENT_ERRORS, SteadError)
         return until(
-            what, check, within_s=DEADLINE_S, retry_on=errors, interval_s=0.5, details=self.describe
+            what,
+            check,
+            within_s=self.deadline_s,
+            retry_on=errors,
+            interval_s=0.5,
+            details=self.describe,
         )
 
     def until_all(self, what, check):
