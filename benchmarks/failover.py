@@ -1,387 +1,291 @@
-"""Compare the write outage of a PostgreSQL failover under Stead and under Patroni.
+"""Compare the lost writes and the write gaps of PostgreSQL under Stead and under Patroni.
 
-    python benchmarks/failover.py [stead] [synchronous] [patroni] [--handovers 5] [--freezes 5]
+    python benchmarks/failover.py [SCENARIO ...] [--layouts trio ...] [--systems stead ...]
 
-Requires root. Patroni needs `patroni`, `patronictl` and `etcd` on PATH:
+Requires root. Patroni needs `patroni` and `etcd` on PATH:
 `pip install 'patroni[etcd3]' 'psycopg[binary]'`, and etcd from conda-forge.
 
-Both systems run the PostgreSQL of plans/postgresql on three loopback addresses, with asynchronous
-replication and default timing, in a network namespace that has only loopback. Each Patroni host
-also runs an etcd member. One client writes a numbered row every 50 ms. A handover is planned. A
-freeze sends SIGSTOP to all processes of the leader's host, which leaves their connections open, as
-the loss of a machine does. `synchronous` is Stead with synchronous replication, without freezes.
+The scenarios are those of tests/support/plans/fault_scenarios.py. Both systems run the same
+PostgreSQL with their default timing, and each host has a network namespace. Stead has its default
+settings, and Patroni has `synchronous_mode`. One client writes a numbered row every 50 ms, and
+reconnects after 2 s without a response. One cluster runs at a time, and the systems take turns.
+
+The exit code is 1 if Stead fails a scenario or loses an acknowledged write.
 """
 
 from __future__ import annotations
 
 import argparse
-import ctypes
-import json
 import os
 import random
-import select
-import shlex
 import shutil
-import signal
 import statistics
-import subprocess
 import sys
-import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
-from itertools import count, pairwise
+import traceback
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
-
-import psutil
-import psycopg
+from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from benchmarks.patroni_cluster import PatroniCluster
+from benchmarks.private_mounts import enter_private_mounts
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, format_sides, record
-from hart.keys.cache import KeyCache, generate_ring_key
-from hart.root import Root
-from tests.support.builder.workshop import Workshop
-from tests.support.plans.packages import build_plan, install_archives
-from tests.support.plans.unprivileged_user import NOBODY
+from supervisor.base import clock
+from tests.support.plans import fault_scenarios
+from tests.support.plans.cluster_clients import CLIENT_ERRORS
+from tests.support.plans.fault_cluster import FaultCluster, Layout, SteadCluster
+from tests.support.plans.fault_scenarios import LASTING_SCENARIOS, SCENARIOS
 
-ADDRESSES = {f"h{number}": f"127.0.0.1{number}" for number in (1, 2, 3)}
-GROUP, PASSWORD = "postgresql.default", "benchmark"
-INTERVAL_S, TIMEOUT_S = 0.05, 2  # libpq's shortest connection timeout is 2 s.
-PR_SET_CHILD_SUBREAPER = 36
-STEAD = str(Path(sys.executable).with_name("stead"))
-GOALS = {"handover": 0.33, "freeze": 0.7}  # The longest gaps, relative to Patroni's.
+
+class Case(NamedTuple):
+    scenario: Callable[[FaultCluster], None]
+    layout: Layout
+
+    def __str__(self) -> str:
+        return f"{self.scenario.__name__}, {self.layout}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Trial:
+    """One run of a case. `lost` is None if no leader was left that could be read."""
+
+    gap_s: float
+    lost: int | None
+    load: float
+    failure: str
+
+
+type Results = Mapping[Case, Mapping[str, Sequence[Trial]]]
+
+SYSTEMS: dict[str, type[FaultCluster]] = {"stead": SteadCluster, "patroni": PatroniCluster}
+# The name of each event, and the goal for its gap relative to Patroni's.
+GOALS = {
+    Case(fault_scenarios.leader_steps_down, Layout.TRIO): ("handover", 0.33),
+    Case(fault_scenarios.leader_freezes, Layout.TRIO): ("freeze", 0.7),
+}
+GOAL_REPEATS = 5
+# Patroni's pair has a third etcd member, so it fails over where this scenario requires silence.
+STEAD_ONLY = {fault_scenarios.leader_of_two_is_lost}
+BATCH_SIZE = 4  # The cases that share a cluster before the other system has its turn.
+DEADLINE_S = 120  # Four times Patroni's TTL, for each wait of a scenario.
+VOTING_DELAY_S = 21  # Stead's electors do not vote for this long after a start.
+RENEWAL_INTERVAL_S = 10  # Both systems renew their lease about this often.
+FAILURES = (AssertionError, *CLIENT_ERRORS)
 
 
 def log(text: str) -> None:
     print(time.strftime("%T"), text, flush=True)
 
 
-def until(what: str, check: Callable[[], object], within_s: float = 120) -> None:
-    deadline = time.monotonic() + within_s
-    while time.monotonic() < deadline:
-        with suppress(psycopg.Error, subprocess.CalledProcessError):
-            if check():
-                return
-        time.sleep(0.5)
-    raise TimeoutError(what)
+def select_cases(names: Sequence[str], layouts: Sequence[str], repeats: int | None) -> list[Case]:
+    """Return the cases in the order of their runs, which begins with those that have a goal."""
+    cases = [
+        Case(scenario, layout)
+        for layout in reversed(Layout)
+        for scenario, its_layouts, _ in SCENARIOS
+        if layout in its_layouts and layout in layouts and scenario.__name__ in names
+    ]
+    with_goal = [case for case in cases if case in GOALS]
+    others = [case for case in cases if case not in GOALS]
+    return with_goal * (repeats or GOAL_REPEATS) + others * (repeats or 1)
 
 
-def connect() -> psycopg.Connection:
-    return psycopg.connect(
-        f"host={','.join(ADDRESSES.values())} user=postgres password={PASSWORD} dbname=postgres "
-        f"target_session_attrs=read-write connect_timeout={TIMEOUT_S}",
-        autocommit=True,
-    )
+def split_into_batches(cases: Sequence[Case]) -> Iterator[list[Case]]:
+    """Group the cases that can follow each other on one cluster."""
+    batch: list[Case] = []
+    for case in cases:
+        if batch and (
+            len(batch) == BATCH_SIZE
+            or batch[-1].layout is not case.layout
+            or batch[-1].scenario in LASTING_SCENARIOS
+        ):
+            yield batch
+            batch = []
+        batch.append(case)
+    if batch:
+        yield batch
 
 
-def query(sql: str) -> list[object]:
-    with connect() as connection:
-        cursor = connection.execute(sql)
-        return [row[0] for row in cursor] if cursor.description else []
+def count_lost_writes(lab: FaultCluster) -> int:
+    """Start what is off, and count the acknowledged writes that the leader then lacks."""
+    lab.boot_members()
+    lab.await_client()
+    acknowledged = set(lab.acknowledged)
+    stored = lab.until("the leader responds", lambda: lab.call_client(lab.find_leader(), "read"))
+    return len(acknowledged - stored)
 
 
-def find_leader() -> str:
-    (address,) = query("SELECT host(inet_server_addr())")
-    return next(host for host in ADDRESSES if ADDRESSES[host] == address)
+def run_trial(lab: FaultCluster, case: Case) -> Trial:
+    began_at, lost, errors = clock.now(), None, []
+    try:
+        case.scenario(lab)
+    except FAILURES as error:
+        errors.append(error)
+    load = os.getloadavg()[0]
+    try:
+        lost = count_lost_writes(lab)
+        if not lost and not errors:
+            lab.restore()
+            lab.await_synchronous()
+            lab.await_client()
+    except FAILURES as error:
+        errors.append(error)
+    # A gap that has not ended counts until now.
+    times = [began_at, *(at for at, _, _ in lab.writes if at > began_at), clock.now()]
+    gap_s = max(later - earlier for earlier, later in pairwise(times))
+    failure = describe_failure(errors[0]) if errors else ""
+    return Trial(gap_s=gap_s, lost=lost, load=load, failure=failure)
 
 
-class Writer(threading.Thread):
-    """The client. `acknowledged` holds the time, the number and the server of each write."""
-
-    def __init__(self) -> None:
-        super().__init__(daemon=True)
-        self.acknowledged: list[tuple[float, int, str]] = []
-        self.is_over = threading.Event()
-
-    def run(self) -> None:
-        numbers = count()
-        while not self.is_over.wait(INTERVAL_S):
-            with suppress(psycopg.Error, TimeoutError):
-                connection = connect()
-                try:
-                    while not self.is_over.is_set():
-                        self.write(connection, next(numbers))
-                        time.sleep(INTERVAL_S - time.monotonic() % INTERVAL_S)
-                finally:
-                    connection.close()
-
-    def write(self, connection: psycopg.Connection, number: int) -> None:
-        raw = connection.pgconn
-        raw.send_query_params(b"INSERT INTO writes VALUES ($1)", [str(number).encode()])
-        while True:
-            while raw.is_busy():
-                if not select.select([raw.socket], [], [], TIMEOUT_S)[0]:
-                    raise TimeoutError
-                raw.consume_input()
-            if (result := raw.get_result()) is None:
-                break
-            if result.status != psycopg.pq.ExecStatus.COMMAND_OK:
-                raise psycopg.OperationalError
-        self.acknowledged.append((time.monotonic(), number, connection.info.host))
+def describe_failure(error: Exception) -> str:
+    """Return the failed statement of the scenario or cluster, and the start of the message."""
+    statement = traceback.extract_tb(error.__traceback__)[1].line
+    return f"{statement}: {str(error).partition('\n')[0][:120]}"
 
 
-class Cluster:
-    """Three hosts. Each is a shell that adopts its orphans, so that all of them can be found."""
+def run_batch(
+    system: str, batch: Sequence[Case], phases_s: Sequence[float], logs: Path | None
+) -> Iterator[tuple[Case, Trial]]:
+    """Run the cases on one cluster, which is replaced after a failure or a loss.
 
-    def __init__(self, base: Path) -> None:
-        self.base, self.hosts = base, dict[str, subprocess.Popen[bytes]]()
-        archives, keys = build_plan("postgresql"), Workshop(base).keys
-        for host in ADDRESSES:
-            install_archives(archives, Root(base / host), keys)
-
-    def spawn(self, host: str, *commands: list[str]) -> None:
-        become_subreaper = partial(ctypes.CDLL(None).prctl, PR_SET_CHILD_SUBREAPER, 1)
-        script = "".join(f"{shlex.join(command)} & " for command in commands) + "wait"
-        with (self.base / f"{host}.log").open("a") as output:
-            self.hosts[host] = subprocess.Popen(
-                [*NOBODY, "sh", "-c", script],
-                stdout=output,
-                stderr=output,
-                cwd=self.base / host,
-                env={**os.environ, "STEAD_ROOT": str(self.base / host)},
-                preexec_fn=become_subreaper,  # noqa: PLW1509  It takes no lock.
-            )
-
-    def freeze(self, host: str) -> set[psutil.Process]:
-        shell, frozen = psutil.Process(self.hosts[host].pid), set[psutil.Process]()
-        while fresh := {shell, *shell.children(recursive=True)} - frozen:
-            for process in fresh:
-                with suppress(psutil.NoSuchProcess):
-                    process.suspend()
-            frozen |= fresh
-        return frozen
-
-    def kill(self, host: str) -> None:
-        for process in self.freeze(host):
-            with suppress(psutil.NoSuchProcess):
-                process.kill()
-        self.hosts.pop(host).wait()
-
-    def is_replicating(self) -> bool:
-        return query("SELECT state FROM pg_stat_replication") == ["streaming"] * 2
+    Each case starts after its pause in `phases_s`, which varies the age of the lease.
+    """
+    remaining = [
+        (case, phase_s)
+        for case, phase_s in zip(batch, phases_s, strict=True)
+        if system == "stead" or case.scenario not in STEAD_ONLY
+    ]
+    while remaining:
+        log(f"{system}: creating a cluster")
+        with (
+            TemporaryDirectory(prefix="stead-failover-") as directory,
+            keep_logs(Path(directory), logs, system),
+            SYSTEMS[system].start(Path(directory), batch[0].layout) as lab,
+        ):
+            lab.deadline_s = DEADLINE_S
+            while remaining:
+                case, phase_s = remaining.pop(0)
+                lab.await_synchronous()
+                lab.pass_time(max(0, lab.booted_at + VOTING_DELAY_S - clock.now()) + phase_s)
+                lab.read_roles()
+                log(f"{system}: {case}: h{lab.leader} leads")
+                trial = run_trial(lab, case)
+                yield case, trial
+                if trial.failure or trial.lost:
+                    break
 
 
-class Stead(Cluster):
-    title, settings = "Stead", ""
-
-    def run(self, host: str, *arguments: str, stdin: str = "") -> str:
-        environ = {**os.environ, "STEAD_ROOT": str(self.base / host)}
-        return subprocess.check_output(
-            [STEAD, *arguments], env=environ, input=stdin, text=True, stderr=subprocess.STDOUT
-        )
-
-    def boot(self, host: str, *extra_options: str) -> None:
-        address = ADDRESSES[host]
-        options = [f"--peer={peer}:9638" for peer in ADDRESSES.values() if peer != address]
-        options += [f"--listen-gossip={address}:9638", f"--sys-ip-address={address}"]
-        options += [f"--hostname={host}", "--ring=bench", "--http-disable", "--no-mdns"]
-        self.spawn(host, [STEAD, "sup", "run", *options, *extra_options])
-
-    def create(self, *first_host_options: str) -> None:
-        key = generate_ring_key("bench", "20260101000000")
-        for host, address in ADDRESSES.items():
-            KeyCache(Root(self.base / host).keys).store(key)
-            (directory := self.base / host / "user/postgresql/config").mkdir(parents=True)
-            (directory / "user.toml").write_text(f'listen = "{address}"\n{self.settings}')
-            self.boot(host, *(first_host_options if host == "h1" else ()))
-        for host in ADDRESSES:
-            self.run(host, "sup", "status", "--wait=60")
-        for name in ("replication_password", "superuser_password"):
-            command = ("config", "apply", "--secret", GROUP, name, "--for=h1,h2,h3")
-            until("the ring forms", lambda: self.run("h1", *command, stdin=PASSWORD))  # noqa: B023
-        self.run("h1", "lease", "electorate", GROUP, *ADDRESSES)
-        for host in ADDRESSES:
-            options = ("--topology=leader", "--strategy=rolling")
-            self.run(host, "svc", "load", "acme/postgresql", *options)
-        until("the members are ready", self.is_ready)
-
-    def is_ready(self) -> bool:
-        return self.is_replicating() and all(
-            self.run(host, "svc", "status", "--wait=60") for host in ADDRESSES
-        )
-
-    def hand_over(self, leader: str) -> None:
-        self.run(leader, "lease", "step-down", GROUP)
-
-    def get_data(self, host: str) -> Path:
-        return self.base / host / "svc/postgresql/data/pgdata"
+@contextmanager
+def keep_logs(directory: Path, logs: Path | None, system: str) -> Iterator[None]:
+    """Copy a cluster's logs to a new directory in `logs` afterwards."""
+    name = f"{time.strftime('%H%M%S')}-{system}"
+    try:
+        yield
+    finally:
+        if logs is not None:
+            for path in directory.glob("**/*.log"):
+                target = logs / name / path.relative_to(directory)
+                target.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(path, target)
 
 
-class SynchronousStead(Stead):
-    title = "Stead with synchronous replication"
-    settings = 'settings.synchronous_standby_names = "ANY 1 (*)"'
+def format_cells(trials: Sequence[Trial]) -> list[str]:
+    """Return the total of lost writes, the median of the longest gaps, and the median load."""
+    if not trials:
+        return ["", "", ""]
+    losses = [trial.lost for trial in trials]
+    gap = f"{statistics.median(trial.gap_s for trial in trials):.2f} s"
+    return [
+        "unknown" if None in losses else str(sum(losses)),
+        f"{gap}, failed" if any(trial.failure for trial in trials) else gap,
+        f"{statistics.median(trial.load for trial in trials):.1f}",
+    ]
 
 
-class Patroni(Cluster):
-    title = "Patroni"
-
-    def boot(self, host: str) -> None:
-        address = ADDRESSES[host]
-        peers = ",".join(f"{name}=http://{peer}:2380" for name, peer in ADDRESSES.items())
-        etcd = ["etcd", f"--name={host}", "--data-dir=etcd", f"--initial-cluster={peers}"]
-        ports = {"listen-peer": 2380, "initial-advertise-peer": 2380}
-        ports |= {"listen-client": 2379, "advertise-client": 2379}
-        etcd += [f"--{option}-urls=http://{address}:{port}" for option, port in ports.items()]
-        self.spawn(host, etcd, ["patroni", "patroni.yml"])
-
-    def create(self) -> None:
-        (programs,) = self.base.glob("h1/pkgs/*/conda-postgresql*/*/*/bin")
-        for host, address in ADDRESSES.items():
-            config = {
-                "scope": "bench",
-                "name": host,
-                "restapi": {"listen": f"{address}:8008", "connect_address": f"{address}:8008"},
-                "etcd3": {"hosts": [f"{peer}:2379" for peer in ADDRESSES.values()]},
-                "bootstrap": {"dcs": {}, "initdb": [{"encoding": "UTF8"}, "data-checksums"]},
-                "postgresql": {
-                    "listen": f"{address}:5432",
-                    "connect_address": f"{address}:5432",
-                    "data_dir": str(self.get_data(host)),
-                    "bin_dir": str(programs),
-                    "pgpass": str(self.base / host / "pgpass"),
-                    "parameters": {"unix_socket_directories": str(self.base / host)},
-                    "pg_hba": [f"host {db} all all scram-sha-256" for db in ("all", "replication")],
-                    "basebackup": {"checkpoint": "fast"},
-                    "authentication": {
-                        "superuser": {"username": "postgres", "password": PASSWORD},
-                        "replication": {"username": "replication", "password": PASSWORD},
-                    },
-                },
-            }
-            (self.base / host / "patroni.yml").write_text(json.dumps(config))
-            self.boot(host)
-        until("the members are ready", self.is_ready)
-
-    def run(self, *arguments: str) -> str:
-        command = ["patronictl", "-c", str(self.base / "h1/patroni.yml"), *arguments]
-        return subprocess.check_output(command, text=True, stderr=subprocess.STDOUT)
-
-    def is_ready(self) -> bool:
-        return self.is_replicating() and sorted(
-            member["State"] for member in json.loads(self.run("list", "-f", "json"))
-        ) == ["running", "streaming", "streaming"]
-
-    def hand_over(self, leader: str) -> None:
-        self.run("switchover", "--leader", leader, "--force")
-
-    def get_data(self, host: str) -> Path:
-        return self.base / host / "pgdata"
+def format_table(results: Results) -> str:
+    header = ["Scenario"]
+    for system in SYSTEMS:
+        header += [f"{system.title()}: lost writes", "Longest gap", "Load"]
+    rows = [header, ["---"] * len(header)]
+    for case, trials in results.items():
+        cells = [cell for system in SYSTEMS for cell in format_cells(trials.get(system, ()))]
+        rows.append([str(case), *cells])
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
-SYSTEMS: dict[str, type[Stead | Patroni]] = {
-    "stead": Stead,
-    "synchronous": SynchronousStead,
-    "patroni": Patroni,
-}
+def record_goals(results: Results) -> None:
+    for case, (event, goal) in GOALS.items():
+        gaps_s = {
+            system: [trial.gap_s for trial in trials]
+            for system, trials in results.get(case, {}).items()
+        }
+        for system, samples in gaps_s.items():
+            record(f"write gap in a {event}, {system.title()}", samples, "s")
+        if gaps_s.keys() == SYSTEMS.keys():
+            ratio = statistics.median(gaps_s["stead"]) / statistics.median(gaps_s["patroni"])
+            label = f"write gap in a {event}, Stead relative to Patroni"
+            print(f"{label}: {ratio:.2f} (goal: at most {goal})")
+            sides = format_sides(zip(gaps_s["stead"], gaps_s["patroni"], strict=True), "s")
+            record(label, [ratio], RATIO, at_most=goal, sides=sides)
 
 
-def run_trial(cluster: Stead | Patroni, writer: Writer, event: str) -> float:
-    """Cause one change of leader, and return the longest gap between acknowledged writes."""
-    leader, first = find_leader(), len(writer.acknowledged) - 1
-    log(f"{event} of {leader}")
-    if event == "handover":
-        cluster.hand_over(leader)
-    else:
-        cluster.freeze(leader)
-    until("another member accepts writes", lambda: writer.acknowledged[-1][2] != ADDRESSES[leader])
-    time.sleep(3)
-    if event == "freeze":
-        cluster.kill(leader)
-    elif event == "handover":
-        until("the former leader follows", cluster.is_ready)
-    writes = writer.acknowledged[first:]
-    gap_s, began_at = max((after[0] - before[0], before[0]) for before, after in pairwise(writes))
-    lost = {number for _, number, _ in writes} - set(query("SELECT number FROM writes"))
-    log(
-        f"{event}: longest gap {gap_s:.2f} s, beginning after {began_at - writes[0][0]:.2f} s; "
-        f"{len(lost)} of {len(writes)} acknowledged writes lost"
-    )
-    if lost and event == "handover":
-        sys.exit("a handover has lost acknowledged writes")
-    return gap_s
-
-
-def measure(name: str, args: argparse.Namespace) -> dict[str, list[float]]:
-    """Return the gaps of one system by event."""
-    events, random_source = ["handover"] * args.handovers, random.Random(1)  # noqa: S311
-    if name != "synchronous":
-        events += ["freeze"] * args.freezes
-    gaps: dict[str, list[float]] = {event: [] for event in events}
-    with TemporaryDirectory(prefix="stead-failover-") as directory:
-        cluster, writer = SYSTEMS[name](Path(directory)), Writer()
-        try:
-            log(f"{name}: creating the cluster")
-            cluster.create()
-            query("CREATE TABLE writes (number bigint PRIMARY KEY)")
-            writer.start()
-            for event in events:
-                pause_s = 5.0
-                for host in ADDRESSES.keys() - cluster.hosts.keys():
-                    shutil.rmtree(cluster.get_data(host))  # It may have diverged.
-                    cluster.boot(host)
-                    pause_s = 21.0  # A restarted elector does not vote for this long.
-                until("the members are ready", cluster.is_ready)
-                # Both systems renew the lease about every 10 s, so vary the position in that cycle.
-                time.sleep(pause_s + random_source.uniform(0, 10))
-                gaps[event].append(run_trial(cluster, writer, event))
-        except subprocess.CalledProcessError as error:
-            sys.exit(f"{error}\n{error.output}")
-        finally:
-            writer.is_over.set()
-            for host in list(cluster.hosts):
-                cluster.kill(host)
-            if args.logs:
-                for path in Path(directory).glob("**/*.log"):
-                    target = args.logs / name / path.relative_to(directory)
-                    target.parent.mkdir(parents=True, exist_ok=True)
-                    shutil.copy(path, target)
-    for event, samples in gaps.items():
-        values = ", ".join(f"{sample:.2f}" for sample in samples)
-        print(f"{name}: {event}: median gap {statistics.median(samples):.2f} s ({values})")
-        goal_s = 2 if name == "synchronous" else None
-        record(f"write gap in a {event}, {cluster.title}", samples, "s", at_most=goal_s)
-    return gaps
-
-
-def enter_namespaces(*, is_inside: bool) -> None:
-    """Run this program again with `--inside`, in a network namespace that has only loopback."""
-    if not is_inside:
-        build_plan("postgresql")  # The first build downloads PostgreSQL.
-        # Killed servers leave shared memory behind, which disappears with the namespaces.
-        setup = 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && exec "$@" --inside'
-        command = ["sh", "-c", setup, "sh", sys.executable, *sys.argv]
-        os.execvp("unshare", ["unshare", "--net", "--ipc", "--mount", *command])  # noqa: S606
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # Unwind, so that the hosts are killed.
-
-
-def main() -> None:
+def parse_options() -> argparse.Namespace:
+    names = [scenario.__name__ for scenario, _, _ in SCENARIOS]
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("systems", nargs="*", default=list(SYSTEMS), help=", ".join(SYSTEMS))
-    parser.add_argument("--handovers", type=int, default=5)
-    parser.add_argument("--freezes", type=int, default=5)
+    parser.add_argument(
+        "scenarios", nargs="*", choices=names, default=names, metavar="SCENARIO", help="%(choices)s"
+    )
+    layouts = [layout.value for layout in Layout]
+    parser.add_argument("--layouts", nargs="+", choices=layouts, default=layouts)
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
+    parser.add_argument(
+        "--repeats",
+        type=int,
+        metavar="N",
+        help=f"runs of each scenario (default: {GOAL_REPEATS} if it has a goal, and otherwise 1)",
+    )
     parser.add_argument("--logs", type=Path, metavar="DIR", help="keep the hosts' logs here")
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
-    args = parse_arguments(parser, systems=["stead"], handovers=1, freezes=0)
-    if unknown := set(args.systems) - set(SYSTEMS):
-        parser.error(f"unknown system: {', '.join(unknown)}")
-    if "patroni" in args.systems and not all(map(shutil.which, ("patroni", "etcd"))):
-        sys.exit("the comparison requires patroni and etcd on PATH")
-    enter_namespaces(is_inside=args.inside)
-    gaps = {name: measure(name, args) for name in args.systems}
-    if "stead" in gaps and "patroni" in gaps:
-        for event, samples in gaps["stead"].items():
-            ratio = statistics.median(samples) / statistics.median(gaps["patroni"][event])
-            label = f"write gap in a {event}, Stead relative to Patroni"
-            print(f"{label}: {ratio:.2f}")
-            sides = format_sides(zip(samples, gaps["patroni"][event], strict=True), "s")
-            record(label, [ratio], RATIO, at_most=GOALS[event], sides=sides)
+    options = parse_arguments(
+        parser, scenarios=["leader_steps_down"], layouts=layouts, systems=["stead"], repeats=1
+    )
+    if options.repeats is not None and options.repeats < 1:
+        parser.error("--repeats must be at least 1")
+    return options
+
+
+def main() -> int:
+    options = parse_options()
+    if not (cases := select_cases(options.scenarios, options.layouts, options.repeats)):
+        sys.exit("the table has none of these scenarios with these layouts; omit --layouts")
+    if "patroni" in options.systems and not all(map(shutil.which, ("patroni", "etcd"))):
+        sys.exit("the comparison requires patroni and etcd on PATH; or pass --systems stead")
+    enter_private_mounts()
+    results = defaultdict[Case, dict[str, list[Trial]]](dict)
+    random_source = random.Random(1)  # noqa: S311
+    try:
+        for batch in split_into_batches(cases):
+            phases_s = [random_source.uniform(0, RENEWAL_INTERVAL_S) for _ in batch]
+            for system in dict.fromkeys(options.systems):
+                for case, trial in run_batch(system, batch, phases_s, options.logs):
+                    results[case].setdefault(system, []).append(trial)
+                    lost, gap, load = format_cells([trial])
+                    log(f"{system}: {case}: {lost} lost, gap {gap}, load {load} {trial.failure}")
+    finally:
+        print(format_table(results))  # An interrupted run shows what it has.
+    record_goals(results)
+    own_trials = [trial for trials in results.values() for trial in trials.get("stead", ())]
+    return int(any(trial.failure or trial.lost for trial in own_trials))
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

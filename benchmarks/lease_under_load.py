@@ -20,45 +20,50 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.failover import enter_namespaces
-
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from benchmarks.failover import ADDRESSES, GROUP, Stead, find_leader, log, until
+from benchmarks.failover import log
+from benchmarks.private_mounts import enter_private_mounts
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
+from tests.support.plans.fault_cluster import Layout, SteadCluster
 
 POLL_S = 20.0
 FIRST_UPGRADE_S, UPGRADE_INTERVAL_S = 60.0, 600.0
 
 
-def read_lease(cluster: Stead) -> dict[str, object]:
-    return dict(json.loads(cluster.run("h2", "lease", "status", GROUP, "--json")))
+class ShortLeaseCluster(SteadCluster):
+    """The host that sets the first electorate chooses the duration of the lease for good."""
+
+    first_options: tuple[str, ...] = ("--network=local",)
+
+    def start_programs(self, number: int) -> None:
+        super().start_programs(number, *(self.first_options if number == 0 else ()))
+
+    def create(self) -> None:
+        super().create()
+        self.until_all("are healthy", self.is_healthy)
+        self.first_options = ()
+        self.reboot(0)
 
 
-def create_cluster(cluster: Stead, *, is_short: bool) -> None:
-    """The host that sets the first electorate chooses the duration for good."""
-    cluster.create(*(["--network=local"] if is_short else []))
-    if is_short:
-        cluster.kill("h1")
-        cluster.boot("h1")
-        until("the members are ready", cluster.is_ready)
-    time.sleep(25)  # A restarted elector does not vote at first.
+def read_lease(cluster: SteadCluster) -> dict[str, object]:
+    return dict(json.loads(cluster.run("lease", "status", cluster.group, "--json", on=1)))
 
 
-def watch(cluster: Stead, duration_s: float) -> float:
+def watch(cluster: SteadCluster, duration_s: float) -> float:
     """Return the time until the first failover, or `duration_s` if there is none."""
-    token, leader, began_at = read_lease(cluster)["token"], find_leader(), time.monotonic()
-    upgrade_at = FIRST_UPGRADE_S
+    token, leader = read_lease(cluster)["token"], cluster.find_leader()
+    began_at, upgrade_at = time.monotonic(), FIRST_UPGRADE_S
     while (elapsed_s := time.monotonic() - began_at) < duration_s:
         if elapsed_s >= upgrade_at:
-            log(f"upgrading the supervisor of {leader} at a load of {os.getloadavg()[0]:.1f}")
-            cluster.run(leader, "sup", "upgrade")
+            log(f"upgrading the supervisor of h{leader} at a load of {os.getloadavg()[0]:.1f}")
+            cluster.run("sup", "upgrade", on=leader)
             upgrade_at += UPGRADE_INTERVAL_S
         time.sleep(POLL_S)
-        with suppress(subprocess.CalledProcessError):  # That supervisor may be starting.
+        with suppress(AssertionError):  # That supervisor may be starting.
             if read_lease(cluster)["token"] != token:
-                log(cluster.run("h2", "events", "--kind=leader"))
+                log(cluster.run("events", "--kind=leader", on=1))
                 return elapsed_s
     return duration_s
 
@@ -68,13 +73,14 @@ def main() -> None:
     parser.add_argument("--short", action="store_true")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--load", type=int, default=10)
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parse_arguments(parser, minutes=0.5, load=1)
-    enter_namespaces(is_inside=options.inside)
+    enter_private_mounts()
+    cluster_type = ShortLeaseCluster if options.short else SteadCluster
     with ExitStack() as stack:
-        cluster = Stead(Path(stack.enter_context(TemporaryDirectory(prefix="stead-lease-"))))
-        stack.callback(lambda: [cluster.kill(host) for host in ADDRESSES if host in cluster.hosts])
-        create_cluster(cluster, is_short=options.short)
+        base = Path(stack.enter_context(TemporaryDirectory(prefix="stead-lease-")))
+        cluster = stack.enter_context(cluster_type.start(base, Layout.TRIO))
+        cluster.await_synchronous()
+        time.sleep(25)  # A restarted elector does not vote at first.
         lease_s = read_lease(cluster)["lease_s"]
         for _ in range(options.load):
             busy = ["timeout", str(60 * options.minutes + 300), "sh", "-c", "while :; do :; done"]

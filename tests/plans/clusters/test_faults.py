@@ -1,272 +1,21 @@
-"""One table of faults for a replicated PostgreSQL with its default settings. `-s` shows the pauses.
+"""The table of faults for a replicated PostgreSQL with default settings. `-s` shows the pauses.
 
 After each scenario, every member must have every acknowledged write, no two members may have led at
-once, and the group must be synchronous again. A scenario waits for the client wherever a safe
-leader exists, and requires silence where none does.
+once, and the group must be synchronous again.
 """
 
-import os
-import shutil
-import signal
-
-import psutil
 import pytest
 
 from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle
-from tests.support.plans.fault_cluster import Layout, start_fault_cluster
+from tests.support.plans.fault_cluster import SteadCluster
+from tests.support.plans.fault_scenarios import ELECTION_S, PAIR, SCENARIOS, TRIO, VOTER
 from tests.support.plans.packages import build_plan, build_released_plan, install_archives
 
 pytestmark = [
     pytest.mark.network,
     pytest.mark.timeout(1500),
     pytest.mark.skipif(bool(skip_reason := find_namespace_obstacle()), reason=skip_reason),
-]
-PAIR, VOTER, TRIO = Layout
-ELECTION_S = 45  # A lease expires in this time, and a successor is promoted.
-
-
-def standby_loses_power(lab):
-    lab.power_off(lab.standbys[0])
-    lab.await_client()
-    lab.pass_time(25)  # The leader must renew its lease without that host.
-    lab.await_client()
-    assert lab.find_leader() == lab.leader
-
-
-def standby_reboots(lab):
-    lab.reboot(lab.standbys[0])
-
-
-def standby_crashes(lab):
-    lab.kill_server(lab.standbys[0])
-    lab.await_client()
-
-
-def standbys_stop_receiving(lab):
-    with lab.freeze_receiver(lab.standbys[0]):
-        lab.pass_time(2)
-        lab.await_client()
-
-
-def standby_is_partitioned(lab):
-    with lab.isolate(lab.standbys[0]):
-        lab.pass_time(ELECTION_S)
-        lab.await_client()
-
-
-def standby_loses_its_data(lab):
-    lab.power_off(lab.standbys[0])
-    shutil.rmtree(lab.get_path(lab.standbys[0], "data/pgdata"))
-
-
-def standby_is_removed_and_added(lab):
-    lab.run("svc", "unload", lab.name, on=lab.standbys[0])
-    lab.await_client()
-    lab.load(lab.standbys[0])
-
-
-def all_standbys_stop(lab):
-    for number in lab.standbys:
-        lab.control(number, "stop")
-    lab.await_client()
-    for number in lab.standbys:
-        lab.control(number, "start")
-
-
-def voter_loses_power(lab):
-    lab.power_off_voter()
-    lab.pass_time(25)
-    lab.run("lease", "step-down", lab.group)
-
-
-def leader_loses_power(lab):
-    lab.power_off(lab.leader)
-    lab.await_client()
-
-
-def leader_of_two_is_lost(lab):
-    lab.power_off(lab.leader)
-    lab.require_no_writes(ELECTION_S)
-    lab.run("lease", "recover", lab.group, "--yes")
-    lab.await_client()
-
-
-def leader_reboots(lab):
-    lab.reboot(lab.leader)
-
-
-def leader_steps_down_twice(lab):
-    for _ in range(2):
-        lab.run("lease", "step-down", lab.group)
-        lab.until_all("are healthy", lab.is_healthy)
-        lab.await_synchronous()
-
-
-def leader_steps_down_as_a_standby_fails(lab):
-    lab.power_off(lab.standbys[0])
-    lab.run("lease", "step-down", lab.group, "--wait=0")
-    lab.until("the standby leads", lambda: lab.call_client(lab.standbys[1], "is_leader"))
-    lab.await_client()
-
-
-def leader_crashes(lab):
-    lab.kill_server(lab.leader)
-    lab.await_client()
-    assert lab.find_leader() == lab.leader
-
-
-def leader_keeps_crashing_while_its_standbys_lag(lab):
-    with lab.block_replication(lab.leader, lab.standbys):
-        lab.pass_time(2)
-        lab.await_client()
-        for _ in range(6):
-            lab.kill_server(lab.leader)
-            lab.pass_time(4)
-        lab.await_client()
-
-
-def leader_restarts_while_its_standbys_lag(lab):
-    with lab.block_replication(lab.leader, lab.standbys):
-        lab.pass_time(2)
-        lab.await_client()
-        lab.control(lab.leader, "restart")
-        lab.pass_time(2)
-        lab.await_client()
-        assert lab.find_leader() == lab.leader
-
-
-def leader_restarts_as_its_standbys_are_cut_off(lab):
-    with lab.block_replication(lab.leader, lab.standbys):
-        lab.pass_time(2)
-        lab.control(lab.leader, "restart")
-        lab.pass_time(2)
-        lab.await_client()
-
-
-def leader_freezes(lab):
-    with lab.freeze(lab.leader):
-        lab.pass_time(2)
-        lab.await_client()
-
-
-def leader_is_partitioned(lab):
-    with lab.isolate(lab.leader):
-        lab.pass_time(2)
-        if lab.layout is PAIR:  # It continues for the clients on its side.
-            lab.pass_time(ELECTION_S)
-            lab.wait_for_writes()
-        else:
-            lab.await_client()
-
-
-def leader_has_a_closed_port(lab):
-    with lab.close_port(lab.leader):
-        lab.pass_time(2)
-        lab.await_client()
-
-
-def leader_has_a_hung_supervisor(lab):
-    supervisor = psutil.Process(lab.hosts[lab.leader].send_command("sup status")["pid"])
-    with lab.suspend([supervisor]):
-        lab.pass_time(25)
-        lab.await_client()
-
-
-def leader_has_a_killed_supervisor(lab):
-    os.kill(lab.hosts[lab.leader].send_command("sup status")["pid"], signal.SIGKILL)
-    lab.pass_time(10)
-    lab.power_off(lab.standbys[0])
-    lab.await_client()
-
-
-def lose_the_leader_after_its_standbys(lab):
-    for number in lab.standbys:
-        lab.control(number, "stop")
-    lab.await_client()
-    lab.power_off(lab.leader)
-    for number in lab.standbys:
-        lab.control(number, "start")
-
-
-def outdated_standbys_wait_for_the_leader(lab):
-    lose_the_leader_after_its_standbys(lab)
-    lab.require_no_writes(ELECTION_S)
-
-
-def outdated_standbys_lead_after_a_confirmation(lab):
-    lose_the_leader_after_its_standbys(lab)
-    lab.require_no_writes(ELECTION_S)
-    lab.acknowledged.clear()  # The operator gives up these writes.
-    lab.run("lease", "recover", lab.group, "--yes")
-    lab.await_client()
-
-
-def leader_fails_just_after_a_standby(lab):
-    """Only these two may have the last commit, so the remaining standby waits for one of them."""
-    confirming, lagging = lab.standbys
-    with lab.freeze_receiver(lagging):
-        lab.await_client()
-        lab.power_off(confirming, lab.leader)
-    lab.boot(confirming)
-    lab.await_client()
-
-
-def all_hosts_lose_power(lab):
-    lab.power_off(*lab.members)
-
-
-def only_the_leader_returns(lab):
-    lab.power_off(*lab.members)
-    lab.boot(lab.leader)
-    lab.await_client()
-
-
-def a_limit_is_lowered(lab):
-    lab.run("config", "apply", lab.group, "settings.max_connections=50", "--wait=200")
-    assert lab.query(lab.find_leader(), "SHOW max_connections") == ["50"]
-    lab.until_all("use it", lambda number: lab.query(number, "SHOW max_connections") == ["50"])
-
-
-def alter_system_disables_the_standbys(lab):
-    lab.query(lab.leader, "ALTER SYSTEM SET synchronous_standby_names = ''")
-    lab.query(lab.leader, "SELECT pg_reload_conf()")
-    lab.pass_time(1)
-    lab.until("they are back", lambda: lab.query(lab.leader, "SHOW synchronous_standby_names")[0])
-
-
-# Each scenario, its layouts, and the longest pause of the client in seconds where one is promised.
-SCENARIOS = [
-    (standby_loses_power, Layout, 30),
-    (standby_reboots, Layout, 2),
-    (standby_crashes, [PAIR], 30),
-    (standbys_stop_receiving, [PAIR], 30),
-    (standby_is_partitioned, [PAIR, VOTER], 30),
-    (standby_loses_its_data, [PAIR], 30),
-    (standby_is_removed_and_added, [PAIR, TRIO], 2),
-    (all_standbys_stop, [TRIO], 2),
-    (voter_loses_power, [VOTER], None),
-    (leader_loses_power, [VOTER, TRIO], ELECTION_S),
-    (leader_of_two_is_lost, [PAIR], None),
-    (leader_reboots, Layout, 8),
-    (leader_steps_down_twice, Layout, 8),
-    (leader_steps_down_as_a_standby_fails, [TRIO], None),
-    (leader_crashes, [PAIR, TRIO], 15),
-    (leader_keeps_crashing_while_its_standbys_lag, [PAIR, TRIO], None),
-    (leader_restarts_while_its_standbys_lag, [VOTER], 30),
-    (leader_restarts_as_its_standbys_are_cut_off, [PAIR, TRIO], ELECTION_S),
-    (leader_freezes, [VOTER, TRIO], ELECTION_S),
-    (leader_is_partitioned, Layout, None),
-    (leader_has_a_closed_port, [PAIR, TRIO], None),
-    (leader_has_a_hung_supervisor, [VOTER], ELECTION_S),
-    (leader_has_a_killed_supervisor, [PAIR], 30),
-    (outdated_standbys_wait_for_the_leader, Layout, None),
-    (outdated_standbys_lead_after_a_confirmation, [VOTER], None),
-    (leader_fails_just_after_a_standby, [TRIO], None),
-    (all_hosts_lose_power, Layout, None),
-    (only_the_leader_returns, [PAIR, VOTER], None),
-    (a_limit_is_lowered, [PAIR, TRIO], None),
-    (alter_system_disables_the_standbys, [PAIR], None),
 ]
 
 
@@ -279,7 +28,7 @@ SCENARIOS = [
     ],
 )
 def test_no_acknowledged_write_is_lost(tmp_path, scenario, layout, pause_max_s):
-    with start_fault_cluster(tmp_path, layout) as lab:
+    with SteadCluster.start(tmp_path, layout) as lab:
         lab.await_synchronous()
         began_at = clock.now()
 
@@ -295,7 +44,7 @@ def test_no_acknowledged_write_is_lost(tmp_path, scenario, layout, pause_max_s):
 
 @pytest.mark.parametrize(("lag_mib", "is_replaced"), [(0, True), (8, False)])
 def test_an_asynchronous_standby_leads_only_within_the_bound(tmp_path, lag_mib, is_replaced):
-    with start_fault_cluster(tmp_path, VOTER, "settings.synchronous_standby_names=") as lab:
+    with SteadCluster.start(tmp_path, VOTER, "settings.synchronous_standby_names=") as lab:
         note = lab.get_path(lab.leader, "var/leader-note")
         lab.until("the standby may take over", lambda: " " in note.read_text())
         before = note.read_text()
@@ -317,7 +66,7 @@ def test_an_asynchronous_standby_leads_only_within_the_bound(tmp_path, lag_mib, 
 )
 def test_a_group_of_the_released_plan_adopts_the_rules(tmp_path, layout, settings):
     released, archives = build_released_plan("postgresql", "5c25f994"), build_plan("postgresql")
-    with start_fault_cluster(tmp_path, layout, *settings, archives=released) as lab:
+    with SteadCluster.start(tmp_path, layout, *settings, archives=released) as lab:
         for number in lab.hosts:
             package = install_archives(archives, lab.root(number), lab.keys)
 
