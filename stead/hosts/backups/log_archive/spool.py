@@ -14,6 +14,7 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,10 +24,11 @@ from msgspec.structs import replace
 from stead.hosts.backups import log_rules
 from stead.hosts.backups.log_archive import server
 from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.log_catalog import LogEntry
+from stead.hosts.backups.log_catalog import LogEntry, parse_identity
 from stead.hosts.backups.log_rules import SEGMENT_SIZE, Chain, Reading
+from stead.hosts.backups.log_timelines import name_segment
 from stead.hosts.backups.programs import DiskGuard, ProgramRunner
-from steadlib.errors import NotFoundError, ServiceError
+from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 
 SEGMENT_FILE: Final = re.compile(r"[0-9A-F]{24}(\.partial)?")
@@ -64,9 +66,14 @@ class Spool:
         write_atomic(self._chain_file, msgspec.json.encode(chain), mode=0o600)
         return chain
 
-    def begin(self, chain: Chain) -> Chain:
+    def begin(self, chain: Chain, former: LogEntry | None = None) -> Chain:
+        """Empty the spool. Have the receiver begin with the last segment of a `former` piece."""
         for path in self.segments_dir.iterdir():
             path.unlink()
+        if former is not None:
+            _, timeline = parse_identity(former.identity)
+            (self.segments_dir / f"{name_segment(timeline, former.last)}.partial").touch(0o600)
+            chain = replace(chain, follows=former.chain)
         return self.write_chain(chain)
 
     def list_segments(self) -> list[Path]:
@@ -110,20 +117,31 @@ class Spool:
             device = self.directory.stat().st_dev
             is_apart = any(path.stat().st_dev != device for path in repository.directories)
             guard = DiskGuard(*repository.directories, is_strict=is_apart)
+            save = partial(repository.save_piece, entry, links[0].parent, guard, is_final=is_final)
             try:
-                repository.save_piece(entry, links[0].parent, guard, is_final=is_final)
+                saved_id = save(parent=chain.saved_id)
             except NotFoundError:  # The repository is new, or has been deleted.
                 chain = self.write_chain(replace(chain, base=None))
                 repository.restic.create()
-                repository.save_piece(entry, links[0].parent, guard, is_final=is_final)
+                saved_id = save()
+            except UnavailableError:
+                if not chain.saved_id:
+                    raise
+                chain = self.write_chain(replace(chain, saved_id=""))  # It may have been removed.
+                saved_id = save()
         # The last segment stays, because it tells the receiver where to resume.
         for link in links[:-1] if is_final else ():
-            (self.segments_dir / link.name).unlink()
-        return self.write_chain(replace(chain, saved=chain.mark, saved_version=version))
+            for name in (link.name, f"{link.name}.partial"):  # A timeline ends with a partial one.
+                (self.segments_dir / name).unlink(missing_ok=True)
+        chain = replace(chain, saved=chain.mark, saved_version=version, saved_id=saved_id)
+        return self.write_chain(chain)
 
     @contextmanager
     def _link_segments(self) -> Iterator[list[Path]]:
-        """Link the segments under their final names, because the receiver renames them."""
+        """Link the segments under their final names, because the receiver renames them.
+
+        The timeline's history is saved with them, so that a standby on an earlier one can follow.
+        """
         directory = self.directory / "piece"
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
@@ -139,7 +157,10 @@ class Spool:
                 if link.stat().st_size != SEGMENT_SIZE:  # The receiver is still allocating it.
                     link.unlink()
                     break
-            yield sorted(directory.iterdir())
+            links = sorted(directory.iterdir())
+            for path in self.segments_dir.glob("*.history"):
+                (directory / path.name).hardlink_to(path)
+            yield links
         finally:
             shutil.rmtree(directory)
 
@@ -153,4 +174,6 @@ def build_entry(chain: Chain, first: int) -> LogEntry:
         first=first,
         release=chain.server.release,
         host=socket.gethostname(),
+        identity=chain.identity,
+        follows=chain.follows,
     )
