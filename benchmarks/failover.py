@@ -226,6 +226,7 @@ def record_goals(results: Results) -> None:
         gaps_s = {
             system: [trial.gap_s for trial in trials]
             for system, trials in results.get(case, {}).items()
+            if not any(trial.failure for trial in trials)  # A refused handover has no gap.
         }
         for system, samples in gaps_s.items():
             record(f"write gap in a {event}, {system.title()}", samples, "s")
