@@ -23,7 +23,6 @@ from tests.support.plans.unprivileged_user import NOBODY
 
 HOSTS = range(3)
 API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT = 8008, 2379, 2380
-API_TIMEOUT_S = 60  # The response to a switchover or a restart waits for its end.
 
 
 class PatroniHost:
@@ -131,7 +130,8 @@ class PatroniCluster(FaultCluster):
 
     def call_api(self, number: int, method: str, path: str, **body: object) -> bytes:
         """Send a request to a member from its own host, and return the successful response."""
-        connection = HTTPConnection(self.network.address(number), API_PORT, timeout=API_TIMEOUT_S)
+        # The response to a switchover or a restart waits for its end.
+        connection = HTTPConnection(self.network.address(number), API_PORT, timeout=self.deadline_s)
         with entered(Path("/run/netns", self.network.space(number))), closing(connection):
             connection.request(method, path, None if method == "GET" else json.dumps(body))
             response = connection.getresponse()
