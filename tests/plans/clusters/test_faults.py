@@ -52,7 +52,9 @@ def test_an_asynchronous_standby_leads_only_within_the_bound(tmp_path, lag_mib, 
             if lag_mib:
                 message = f"repeat('x', {lag_mib << 20})"
                 lab.query(lab.leader, f"SELECT pg_logical_emit_message(true, 'lag', {message})")
-                lab.until("the leader has noted its position", lambda: floor not in note.read_text())
+                lab.until(
+                    "the leader has noted its position", lambda: floor not in note.read_text()
+                )
             lab.power_off(lab.leader)
         if is_replaced:
             lab.await_client()
