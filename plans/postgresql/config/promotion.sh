@@ -23,7 +23,7 @@ collect_positions() {
 # Read the claim. Without a note, any former member may have the only copy, unless commits always wait.
 read_claim() {
   read_note || return
-  claimed_copies=$(get_noted copies) claimed_members=$(get_noted members)
+  claimed_copies=$noted_copies claimed_members=$noted_members
   [ -z "$note" ] || return 0
   claimed_copies=1 claimed_members=$(list_replicas)
   [ "$mode" != strict ] || claimed_copies=$((confirmations + 1))
@@ -77,24 +77,29 @@ has_complete_handover() {
 }
 
 # A host that is up can start its server again, which then has its commits.
-is_former_leader_present() { grep -q "^$(get_noted leader) .* present$" "$config/members"; }
+is_former_leader_present() { grep -q "^$noted_leader .* present$" "$config/members"; }
+
+await_members() {
+  if is_former_leader_present; then
+    retry 20 collect_enough_positions
+  else
+    is_synchronous && ! is_loss_confirmed && retry 10 collect_enough_positions
+  fi
+}
 
 # Catch up with the other members, and succeed if this server then has every acknowledged commit.
 # Exit with 2 if it has declined to lead.
 catch_up() {
   # Wait briefly for all that run, because one that is left out may be ahead and then cannot follow.
   retry 4 collect_positions running || true
+  has_evidence=true
   if ! has_enough_positions; then
     fetch_from_peer "$received" $(find_peer_ahead) || return 2
     ! has_complete_handover || return 0
-    if is_former_leader_present; then
-      retry 20 collect_enough_positions || true
-    elif is_synchronous && ! is_loss_confirmed; then
-      retry 10 collect_enough_positions || true
-    fi
+    await_members || has_evidence=false
   fi
   fetch_from_peer "$position" $(echo "$positions" | tail -n 1) || return 2
-  has_enough_positions || return 1
+  $has_evidence
 }
 
 is_archive_fetched() { [ -e "$var/archived-wal/DONE" ] || [ -e "$var/archived-wal/FAILED" ]; }
@@ -121,8 +126,8 @@ replay_archive() {
 # `stead lease recover` has given up on some members since this server last had a leader.
 is_recovering() { [ -n "${GROUP_RECOVERY_TERM:-}" ] && is_true "$term < $GROUP_RECOVERY_TERM"; }
 is_loss_confirmed() { [ -e "$var/accept-data-loss" ] || is_recovering; }
-has_floor() { ! is_synchronous && [ -n "$(get_noted floor)" ]; }
-has_reached_floor() { has_floor && is_true "$received >= $(get_noted floor)"; }
+has_floor() { ! is_synchronous && [ -n "$noted_floor" ]; }
+has_reached_floor() { has_floor && is_true "$received >= $noted_floor"; }
 
 # Fail for the reason $1, with the advice $2. The health check repeats both.
 withhold_promotion() {
@@ -164,7 +169,7 @@ promote() {
   copies=$1
   shift
   use_standbys "$copies" "$*" || withhold_promotion "the electors have not recorded its standbys" "run stead lease status" || return
-  update_slots || return
+  [ -s "$var/slots.conf" ] || update_slots || return
   # No commit may precede the record of the term.
   replicate_from "" "default_transaction_read_only = on"
   [ "$(cat "$config/role")" = leader ] && touch "$var/promoting" && is_true "pg_promote(false)"

@@ -12,7 +12,12 @@
 # A list is one argument, with member IDs that are separated by white space.
 
 count() { echo $#; }
-contains() { case " $(echo $1) " in *" $2 "*) ;; *) return 1 ;; esac; }
+contains() {
+  for candidate in $1; do
+    [ "$candidate" != "$2" ] || return 0
+  done
+  return 1
+}
 unite() { echo $(printf '%s\n' $* | LC_ALL=C sort -u); }
 intersect() { echo $(for item in $1; do ! contains "$2" "$item" || echo "$item"; done); }
 subtract() { echo $(for item in $1; do contains "$2" "$item" || echo "$item"; done); }

@@ -7,19 +7,30 @@
 #   successors   The members to which the supervisor may hand over.
 #   floor        With asynchronous replication, the position that a successor must have reached.
 
+is_of_this_term() { [ -e "$1" ] && read -r token <"$1" && [ "$token" = "$LEADER_TERM" ]; }
 is_note_recorded() {
-  [ "$(head -n 1 "$var/leader-note" 2>/dev/null)" = "$LEADER_TERM" ] || return 1
-  [ "$(head -n 1 "$var/leader-note.new" 2>/dev/null)" = "$LEADER_TERM" ] || return 0
-  [ "$(cat "$var/leader-note.new")" = "$(cat "$var/leader-note")" ]
+  is_of_this_term "$var/leader-note" || return 1
+  ! is_of_this_term "$var/leader-note.new" || [ "$(cat "$var/leader-note.new")" = "$(cat "$var/leader-note")" ]
 }
-get_noted() { echo "$note" | sed -n "s/^$1=//p"; }
 
 # Read the recorded note. A requested one may be recorded at any time, so it is awaited first.
 read_note() {
-  note=
+  note= noted_leader= noted_members= noted_copies= noted_successors= noted_floor=
   [ -n "${LEADER_TERM:-}" ] || [ -z "${GROUP_FOUNDER:-}" ] || return 1 # The lease has just ended.
   [ -n "${GROUP_KEEPS_NOTE:-}" ] || return 0
-  retry 5 is_note_recorded && note=$(sed 1d "$var/leader-note")
+  retry 5 is_note_recorded || return
+  note=$(sed 1d "$var/leader-note")
+  while IFS== read -r key value; do
+    case $key in
+      leader) noted_leader=$value ;;
+      members) noted_members=$value ;;
+      copies) noted_copies=$value ;;
+      successors) noted_successors=$value ;;
+      floor) noted_floor=$value ;;
+    esac
+  done <<END
+$note
+END
 }
 
 # Print a note with the claim of $1 copies on $2, the successors $3 and the floor $4.
@@ -34,10 +45,10 @@ record_note() {
 # Take the first two steps towards $1 copies on this server and the standbys $2.
 use_standbys() {
   if [ -n "$note" ]; then
-    weaker=$(weaken_claim "$(get_noted copies)" "$(get_noted members)" "$1" "$me $2")
-    if [ "$weaker" != "$(get_noted copies) $(get_noted members)" ]; then
-      remaining=$(unite "$me" "$(intersect "$(get_noted successors)" "$2")")
-      record_note "$(format_note "${weaker%% *}" "${weaker#* }" "$remaining" "$(get_noted floor)")" || return
+    weaker=$(weaken_claim "$noted_copies" "$noted_members" "$1" "$me $2")
+    if [ "$weaker" != "$noted_copies $noted_members" ]; then
+      remaining=$(unite "$me" "$(intersect "$noted_successors" "$2")")
+      record_note "$(format_note "${weaker%% *}" "${weaker#* }" "$remaining" "$noted_floor")" || return
     fi
   fi
   names=$(format_standbys "$1" "$2")
@@ -74,7 +85,7 @@ list_streaming() {
 
 # Succeed if a standby with every commit cannot connect to this server, and no other host does.
 is_cut_off() {
-  [ "$(get_noted copies)" != 1 ] && [ -n "$(select_members "$(get_noted members)" cannot-connect)" ] &&
+  [ "$noted_copies" != 1 ] && [ -n "$(select_members "$noted_members" cannot-connect)" ] &&
     is_true "NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'client backend'
       AND NOT client_addr <<= ANY (ARRAY['127.0.0.0/8', '::1', '$own_address']::inet[])
       AND state_change > now() - interval '8s')"
