@@ -75,6 +75,7 @@ def test_a_replaced_database_host_restores_its_backup_or_else_does_not_serve(tmp
         assert not list((fleet.root(3).service("postgresql") / "data").iterdir())
         fleet.command("svc", "accept-data", "postgresql", on=3)
         fleet.until("it serves", lambda: fleet.query("SELECT to_regclass('numbers')") == [None])
+        del fleet.variables["STEAD_SECRET_ADMIN"]  # No reader is in the command's reach.
         fleet.apply()
 
 
