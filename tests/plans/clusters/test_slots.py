@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support.fleet.namespaces import find_namespace_obstacle
-from tests.support.plans.fault_cluster import Layout, start_fault_cluster
+from tests.support.plans.fault_cluster import Layout, SteadCluster
 from tests.support.plans.packages import build_plan, build_released_plan, install_archives
 from tests.support.plans.scaling_cluster import mount_volume
 
@@ -30,7 +30,7 @@ def test_an_absent_standby_catches_up_until_its_share_of_the_disk_is_used(tmp_pa
         for number in range(2):
             directory = tmp_path / f"h{number}/svc/postgresql/data"
             stack.enter_context(mount_volume(tmp_path / f"{number}.img", directory))
-        lab = stack.enter_context(start_fault_cluster(tmp_path, Layout.PAIR, *LITTLE_WAL))
+        lab = stack.enter_context(SteadCluster.start(tmp_path, Layout.PAIR, *LITTLE_WAL))
         lab.await_synchronous()
         (standby,) = lab.standbys
         original = lab.get_path(standby, "data/pgdata/original")
@@ -47,7 +47,7 @@ def test_an_absent_standby_catches_up_until_its_share_of_the_disk_is_used(tmp_pa
 
 def test_the_released_plan_inherits_neither_slots_nor_the_note(tmp_path):
     released = build_released_plan("postgresql", "5c25f994")
-    with start_fault_cluster(tmp_path, Layout.PAIR, archives=build_plan("postgresql")) as lab:
+    with SteadCluster.start(tmp_path, Layout.PAIR, archives=build_plan("postgresql")) as lab:
         lab.await_synchronous()
         for number in lab.hosts:
             package = install_archives(released, lab.root(number), lab.keys)
