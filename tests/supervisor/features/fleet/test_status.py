@@ -12,6 +12,7 @@ from tests.support.gateway.pages import fetch_page
 from tests.support.gateway.running_gateway import serve_gateway
 from tests.support.sim.fleet.declarations import apply, declare_service, pin
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.waiting import until_async
 
 
 def read_status(host):
@@ -62,6 +63,12 @@ async def test_the_first_page_shows_the_declared_groups(tmp_path):
         assert 'id="declared"' not in await fetch_page(gateway, token, "/")
         content = revise(Document(0), declaration, 1)
         host.ring.put(FLEET_KEY, encode_document(content, by="ann", at=0, summary=""))
-        text = await fetch_page(gateway, token, "/")
+
+        async def fetch_declared():
+            page = await fetch_page(gateway, token, "/")
+            return page if 'id="declared"' in page else ""
+
+        # Pages share a status for up to a second.
+        text = await until_async("the page has the declaration", fetch_declared)
         assert 'href="/groups/web.default"' in text
         assert "absent-host" in text
