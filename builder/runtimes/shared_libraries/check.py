@@ -1,9 +1,9 @@
 """Check that a package's interpreters and shared libraries will be found on other hosts.
 
-The build fails if the package's own command cannot start even on the build machine. A job that
-can start on no host, whatever is installed there, is a fault, because no deployment runs it. So is
-a program or a plugin that was linked to a library which only the build has. Other findings are
-advice, because many working packages contain files that are never used.
+The build fails if the package's own command cannot start even on the build machine. A job whose
+program no package provides is a fault, because no deployment runs it. So is a program or a plugin
+that was linked to a library which only the build has. Other findings are advice, because many
+working packages contain files that are never used.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from hart.metafiles import Metadata
 from hart.runtime.processes import PROCESS_HOOK_PREFIX, get_hook_name
 from hart.target import host_target
 from steadlib.errors import BuildError
-from steadlib.files import translate_os_errors, walk
+from steadlib.files import translate_os_errors
 
 SCRIPT_MAX: Final = 1 << 16  # A longer script is not a wrapper, so only this much is read.
 PACKAGE_PATH: Final = re.compile(r"\{\{\{?\s*(?:sh\s+)?pkg\.path\s*\}?\}\}")
@@ -97,11 +97,13 @@ def _check_jobs(session: Session, check: _Check, tree: Path) -> None:
     processes = session.plan.service.processes if session.plan.service else {}
     for name in (name for name, process in processes.items() if process.schedule):
         with translate_os_errors(tree):
-            needs = check.list_unmeetable_needs(get_hook_name(name))
+            needs = check.list_job_needs(get_hook_name(name))
+        if uses_host_runtime(session.plan_text):
+            needs = [need for need in needs if not need.is_on_build_machine]
         if needs:
             session.reporter.fault(
                 Fault.MISSING_SOFTWARE,
-                f"the job {name} cannot start on any host; not found: "
+                f"the job {name} needs software that no package provides: "
                 f"{_describe(needs)}; {_advise(session, needs)}; if the package has such a "
                 "command, write its path",
             )
@@ -187,13 +189,11 @@ class _Check:
             return []
         return [need for needs in missing for need in needs]
 
-    def list_unmeetable_needs(self, name: str) -> list[Need]:
-        """Return what a hook's program needs, and no host can have.
+    def list_job_needs(self, name: str) -> list[Need]:
+        """Return what the program of a job's hook needs, and does not get from a package.
 
-        That is a missing or non-executable file of the package itself, an interpreter whose name
-        ends in a carriage return, or a library that even the build machine lacks. It is also a
-        command that only the build dependencies have, or that the package has outside its PATH.
-        The hosts may have any other program or library.
+        That is a command or an interpreter outside the base system, a missing or non-executable
+        file of the package itself, or a library that even the build machine lacks.
         """
         view = self._view
         if self._is_file(f"{view.prefix}/hooks/install"):  # The hook may supply what is missing.
@@ -202,8 +202,8 @@ class _Check:
         script = self._read_script(hook)
         command = parse_command(script, view.prefix)
         program = self._find_program(command)
-        if not program and self._is_misplaced(command):
-            return [Need(view.shorten(hook), command, False)]
+        if not view.is_own(command) and (needs := list(self._examine_program(command, hook))):
+            return needs
         if not program:
             may_be_created = self._is_file(f"{view.prefix}/hooks/init")
             if may_be_created or not view.is_own(command):
@@ -213,8 +213,9 @@ class _Check:
         is_missing = view.is_own(interpreter) and not self._is_executable(interpreter)
         if is_missing or interpreter.endswith("\r"):
             return [Need(view.shorten(program), view.shorten(interpreter), False)]
-        if not SETS_PATH.search(script) and self._is_misplaced(interpreter):
-            return [Need(view.shorten(program), interpreter, False)]
+        is_known = "/" in interpreter or not SETS_PATH.search(script)
+        if is_known and (needs := list(self._examine_program(interpreter, program))):
+            return needs
         if self._is_cross_build or SETS_LIBRARY_PATH.search(script):
             return []
         return [need for need in self._list_missing(program) if need.is_library]
@@ -238,17 +239,6 @@ class _Check:
             and self._is_in_build_deps(f"lib/{need.name}")
             and not is_from_published_wheel(view.tree, need.file)
         ]
-
-    def _is_misplaced(self, command: str) -> bool:
-        """Return whether a command that is not on PATH is in the package or in its build_deps."""
-        if not command or "/" in command or self._find_program(command):
-            return False
-        if self._is_in_build_deps(f"bin/{command}"):
-            return True
-        return any(
-            entry.name == command and self._is_executable(f"{self._view.prefix}/{name}")
-            for name, entry in walk(self._view.tree)
-        )
 
     def _is_in_build_deps(self, name: str) -> bool:
         return any((directory / name).exists() for directory in self._build_packages)

@@ -122,13 +122,15 @@ def test_the_ready_made_plans_and_the_examples_have_no_mistakes():
         ("{{pkg.path}}/app/plan.toml", "/bin/sh", True),  # This file is not executable.
         ("report", "/bin/sh", True),  # The package has this command, but not on its PATH.
         ("sleep 1", "/bin/sh\r", False),
-        # The hosts may have these programs, whether or not the build machine does.
-        ("only-on-hosts renew", "/bin/sh", False),
-        ("git gc", "/bin/sh", False),
-        ("{{pkg.path}}/app/report", "/opt/only-on-hosts", False),
+        ("{{pkg.path}}/app/report", "/bin/sh", False),
+        # The hosts may lack these programs, whether or not the build machine does.
+        ("only-on-hosts renew", "/bin/sh", True),
+        ("git gc", "/bin/sh", True),
+        ("{{pkg.path}}/app/report", "/opt/only-on-hosts", True),
+        ("{{pkg.path}}/app/report", "/usr/bin/env git", True),
     ],
 )
-def test_a_job_that_can_start_on_no_host_is_refused(deploy, command, interpreter, is_fault):
+def test_a_job_whose_program_no_package_provides_is_refused(deploy, command, interpreter, is_fault):
     steps = COPY.replace("cp -R", "chmod +x report; cp -R")
     job = f'[process.report]\nrun = "exec {command}"\nevery = "1h"\n'
     fault = deploy(PACKAGE + SERVICE + steps + job, {"report": f"#!{interpreter}\n"})
