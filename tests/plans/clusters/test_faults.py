@@ -8,10 +8,22 @@ import pytest
 
 from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle
+from tests.support.plans.cluster import Lab
 from tests.support.plans.fault_cluster import SteadCluster
-from tests.support.plans.fault_scenarios import ELECTION_S, PAIR, SCENARIOS, TRIO, VOTER
+from tests.support.plans.fault_scenarios import (
+    ELECTION_S,
+    PAIR,
+    SCENARIOS,
+    TRIO,
+    VOTER,
+    leader_loses_power,
+    standby_loses_power,
+)
 from tests.support.plans.packages import build_plan, build_released_plan, install_archives
+from tests.support.released.locked_hosts import CURRENT, Installations
+from tests.support.released.releases import STEAD
 
+RELEASE = "5c25f994"
 pytestmark = [
     pytest.mark.network,
     pytest.mark.timeout(1500),
@@ -63,13 +75,36 @@ def test_an_asynchronous_standby_leads_only_within_the_bound(tmp_path, lag_mib, 
             lab.restore()
 
 
+class ReleasedCluster(SteadCluster):
+    """Hosts that boot the released version of Stead, until they are upgraded."""
+
+    def create(self, *settings):
+        self.pythons = Installations(self.base)
+        self.versions = dict.fromkeys(range(self.host_count), RELEASE)
+        super().create(*settings)
+
+    def start_programs(self, number, *options):
+        stead = (self.pythons[self.versions[number]], *STEAD)
+        Lab.boot(self, number, "--no-mdns", *options, stead=stead)
+
+    def upgrade(self, number):
+        self.run("sup", "upgrade", f"--python={self.pythons[CURRENT]}", on=number)
+        self.versions[number] = CURRENT
+
+
 @pytest.mark.parametrize(
-    ("layout", "settings"), [(PAIR, ()), (TRIO, ("settings.synchronous_standby_names=ANY 1 (*)",))]
+    ("layout", "settings", "fault"),
+    [
+        (PAIR, (), standby_loses_power),
+        (TRIO, ("settings.synchronous_standby_names=ANY 1 (*)",), leader_loses_power),
+    ],
 )
-def test_a_group_of_the_released_plan_adopts_the_rules(tmp_path, layout, settings):
-    released, archives = build_released_plan("postgresql", "5c25f994"), build_plan("postgresql")
-    with SteadCluster.start(tmp_path, layout, *settings, archives=released) as lab:
+def test_a_group_of_the_release_adopts_the_rules(tmp_path, layout, settings, fault):
+    released, archives = build_released_plan("postgresql", RELEASE), build_plan("postgresql")
+    with ReleasedCluster.start(tmp_path, layout, *settings, archives=released) as lab:
         for number in lab.hosts:
+            lab.upgrade(number)
+            lab.await_client()
             package = install_archives(archives, lab.root(number), lab.keys)
 
         lab.run("rollout", "start", lab.group, f"--release={package.ident}", "--wait=200")
@@ -77,3 +112,6 @@ def test_a_group_of_the_released_plan_adopts_the_rules(tmp_path, layout, setting
         lab.restore()
         lab.await_synchronous()
         assert len({timeline for _, _, timeline in lab.local_writes}) <= 2
+        lab.read_roles()
+        fault(lab)
+        lab.restore()
