@@ -1,6 +1,6 @@
 """Count the failovers that a busy machine causes, with the default lease or with a short one.
 
-    python benchmarks/lease_under_load.py [--short] [--minutes 60] [--load 10]
+    python benchmarks/lease_under_load.py [--short] [--minutes 60] [--load 10] [--no-upgrades]
 
 Requires root. The cluster is that of failover.py, and `--load` processes keep the CPUs busy. No
 host fails, so every change of the fencing token is a false failover. The leader's supervisor is
@@ -51,12 +51,12 @@ def read_lease(cluster: SteadCluster) -> dict[str, object]:
     return dict(json.loads(cluster.run("lease", "status", cluster.group, "--json", on=1)))
 
 
-def watch(cluster: SteadCluster, duration_s: float) -> float:
+def watch(cluster: SteadCluster, duration_s: float, *, has_upgrades: bool) -> float:
     """Return the time until the first failover, or `duration_s` if there is none."""
     token, leader = read_lease(cluster)["token"], cluster.find_leader()
     began_at, upgrade_at = time.monotonic(), FIRST_UPGRADE_S
     while (elapsed_s := time.monotonic() - began_at) < duration_s:
-        if elapsed_s >= upgrade_at:
+        if has_upgrades and elapsed_s >= upgrade_at:
             log(f"upgrading the supervisor of h{leader} at a load of {os.getloadavg()[0]:.1f}")
             cluster.run("sup", "upgrade", on=leader)
             upgrade_at += UPGRADE_INTERVAL_S
@@ -64,6 +64,7 @@ def watch(cluster: SteadCluster, duration_s: float) -> float:
         with suppress(AssertionError):  # That supervisor may be starting.
             if read_lease(cluster)["token"] != token:
                 log(cluster.run("events", "--kind=leader", on=1))
+                log(cluster.describe())
                 return elapsed_s
     return duration_s
 
@@ -73,6 +74,7 @@ def main() -> None:
     parser.add_argument("--short", action="store_true")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--load", type=int, default=10)
+    parser.add_argument("--upgrades", action=argparse.BooleanOptionalAction, default=True)
     options = parse_arguments(parser, minutes=0.5, load=1)
     enter_private_mounts()
     cluster_type = ShortLeaseCluster if options.short else SteadCluster
@@ -87,7 +89,8 @@ def main() -> None:
             # With autogroups, the scheduler would count all loops of one session as one process.
             process = stack.enter_context(subprocess.Popen(busy, start_new_session=True))
             stack.callback(process.terminate)
-        survived_s = watch(cluster, 60 * options.minutes)
+        survived_s = watch(cluster, 60 * options.minutes, has_upgrades=options.upgrades)
+        log(f"the load is {os.getloadavg()[0]:.1f}")
     record(f"time without a false failover, with a lease of {lease_s} s", [survived_s / 60], "min")
     print(f"RESULT lease of {lease_s} s: no failover for {survived_s / 60:.1f} minutes")
 
