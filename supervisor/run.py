@@ -13,7 +13,10 @@ import gc
 import sys
 from contextlib import suppress
 
+from supervisor.base.cpu_priority import raise_cpu_priority
+
 if __name__ == "__main__":
+    raise_cpu_priority()  # A lease must outlast the following imports after a restart.
     gc.disable()  # Collections would take a tenth of the time of the following imports.
 
 from steadlib.errors import SteadError

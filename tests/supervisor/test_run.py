@@ -12,6 +12,7 @@ import pwd
 import re
 import shutil
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -179,6 +180,23 @@ def test_hanging_hook_blocks_no_other_service_and_is_killed_on_stop(root: Root) 
 SCHEMA = """{"type": "object", "properties": {
   "word": {"type": "string", "maxLength": 8}, "crash": {"type": "boolean"}, "stubborn": {"type": "boolean"},
   "python": {"type": "string"}, "password": {"type": "string", "secret": true}, "optional": {"type": "string"}}}"""  # noqa: E501
+
+
+def test_only_the_supervisor_has_a_raised_cpu_priority(root: Root) -> None:
+    record = "nice > {{pkg.svc_data_path}}"
+    files = {
+        "hooks/post-run": f"#!/bin/sh\n{record}/hook\n",
+        "hooks/run": f"#!/bin/sh\n{record}/service\nexec sleep 1000\n",
+        "service.toml": "",
+    }
+    install_package(root, WEB, files=files)
+    permitted = int(subprocess.check_output(["nice", "-n-10", "nice"], stderr=subprocess.DEVNULL))
+    with run_supervisor(root, stead=STEAD) as host:
+        host.load("t/web")
+        assert os.getpriority(os.PRIO_PROCESS, host.send_command("sup status")["pid"]) == permitted
+        for name in ("hook", "service"):
+            path = root.service("web") / "data" / name
+            assert host.until(f"the {name} has run", path.read_text) == "0\n"
 
 
 def test_services_inherit_no_secrets(root: Root) -> None:
