@@ -196,7 +196,8 @@ def test_only_the_supervisor_has_a_raised_cpu_priority(root: Root) -> None:
         assert os.getpriority(os.PRIO_PROCESS, host.send_command("sup status")["pid"]) == permitted
         for name in ("hook", "service"):
             path = root.service("web") / "data" / name
-            assert host.until(f"the {name} has run", path.read_text) == "0\n"
+            host.until(f"the {name} has run", path.read_text)
+            assert path.read_text() == "0\n"
 
 
 def test_services_inherit_no_secrets(root: Root) -> None:
