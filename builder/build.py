@@ -214,7 +214,7 @@ def load(
         environ=options.environ,
         keys=options.keys,
         sandbox=options.sandbox,
-        may_leave_sandbox=options.may_leave_sandbox,
+        requires_sandbox=options.requires_sandbox,
         network=settings.network,
     )
     plan = plan_sh.plan_of(

@@ -74,8 +74,7 @@ class Session:
     secrets: dict[str, str] = field(default_factory=dict)
     # The HAB_ENV_* variables of a plan.sh.
     hab_env_settings: Mapping[str, str] = field(default_factory=dict)
-    # The kinds of access that the steps were denied: "network", or "host" for the host's files and
-    # sockets.
+    # The kinds of access that the steps were denied, such as "network".
     denied_access: set[str] = field(default_factory=set)
     # The step numbers that prefix the names of the log files.
     step_numbers: Iterator[int] = field(default_factory=lambda: iter(range(1, 1000)))

@@ -54,9 +54,9 @@ class Options:
     # Whether to clean up in the background because the caller is waiting for the result.
     hurry: bool = False
     sandbox: bool = True
-    # Whether the steps run without the sandbox if it is unavailable, or if a plan without a
-    # `network` setting needs the host's files. Otherwise, a missing bubblewrap is downloaded.
-    may_leave_sandbox: bool = True
+    # Whether a missing bubblewrap is downloaded, and the build fails if it does not work.
+    # Otherwise, the steps run without the sandbox in both cases.
+    requires_sandbox: bool = False
     # Variables from `environ` to pass to the steps in addition to those that the plan lists.
     pass_env: tuple[str, ...] = ()
     # The variables and files that [image] names. If None, they are read on this machine.

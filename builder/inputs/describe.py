@@ -63,8 +63,7 @@ class BuildInputs:
         self.name = f"{plan.origin}.{plan.name}.{options.target}.{purpose}"
         self.scope = find_scope(place, plan, options.output_dirs)
         self.is_sandboxed = options.sandbox and (
-            not options.may_leave_sandbox
-            or bool(find_bubblewrap(options.root, options.environ).program)
+            options.requires_sandbox or bool(find_bubblewrap(options.root, options.environ).program)
         )
         settings = _read_settings(place, plan, resolved, options)
         settings |= {"purpose": purpose, "sandbox": f"{options.sandbox} {self.is_sandboxed}"}

@@ -4,11 +4,8 @@ The `network` setting under [build] controls network access. A plan that omits t
 built without the network. If a step tries to use it, the build restarts from the unpacked sources
 with the network enabled, and later builds of the same plan enable it from the start.
 
-In two cases, the steps run as the caller without a sandbox and a warning is printed:
-- Bubblewrap is not available.
-- The plan omits `network` and needs files or sockets that exist on the host.
-
-The options of a deployment's build forbid both, and such a build fails instead.
+If bubblewrap is not available, the steps run as the caller and a warning is printed. A deployment's
+build requires the sandbox, and fails instead.
 """
 
 from __future__ import annotations
@@ -32,7 +29,6 @@ from builder.plan.tool_caches import paths as get_cached_paths
 from builder.steps.pinned_bubblewrap import require_bubblewrap
 from builder.steps.secret_removal.root_env_file import read_public_content
 from builder.steps.step_cache import StepCache, lock_step_cache
-from steadlib.errors import SteadError
 from steadlib.files import make_dirs, translate_os_errors
 
 
@@ -75,10 +71,10 @@ def run_with_step_cache[T](
 
 
 def run_in_sandbox[T](session: Session, run: Callable[[Session], T], *, interactive: bool) -> T:
-    """Call `run` in the sandbox, or without one if it is unavailable or too restrictive."""
+    """Call `run` in the sandbox, or without one if it is disabled or unavailable."""
     if not session.options.sandbox:
         return run(create_unsandboxed_session(session, "--no-sandbox"))
-    find = find_bubblewrap if session.options.may_leave_sandbox else require_bubblewrap
+    find = require_bubblewrap if session.options.requires_sandbox else find_bubblewrap
     bubblewrap = find(session.root, session.options.environ)
     if not bubblewrap.program:
         session.reporter.warning(
@@ -97,51 +93,13 @@ def run_in_sandbox[T](session: Session, run: Callable[[Session], T], *, interact
         )
     if session.plan.build.network is not None or interactive:
         return run_with_network(session, bubblewrap.program, run, interactive=interactive)
-    if session.options.may_leave_sandbox:
-        return run_with_host_fallback(session, bubblewrap.program, run)
     if reason := explain_host_dependency(session, bubblewrap.program):
         session.reporter.warning(f"{reason}; to let them find it, pass --no-sandbox")
     return run_with_network(session, bubblewrap.program, run, interactive=False)
 
 
-def run_with_host_fallback[T](
-    session: Session, bubblewrap_path: str, run: Callable[[Session], T]
-) -> T:
-    """Call `run` for a plan that has no `network` setting.
-
-    Such a plan may predate the sandbox. If its steps need the host's files, they run without a
-    sandbox, and a marker makes later builds of the same plan skip the sandboxed attempt.
-    """
-    host_marker = AccessMarker(session, "host")
-    if host_marker.exists:
-        reason = "the steps need files from this host"
-    else:
-        reason = explain_host_dependency(session, bubblewrap_path)
-    if reason:
-        session.reporter.warning(
-            f"{reason}. Building without the sandbox for backward compatibility"
-        )
-        return run(create_unsandboxed_session(session, reason))
-    try:
-        return run_with_network(session, bubblewrap_path, run, interactive=False)
-    except SteadError as error:
-        if "host" not in session.denied_access:  # The sandbox did not cause the failure.
-            raise
-        session.reporter.warning(
-            f"{error.thing} {error.cause}. Retrying the build without the sandbox for backward "
-            "compatibility"
-        )
-    session.directory.reset()
-    result = run(create_unsandboxed_session(session, "the steps need files from this host"))
-    host_marker.set()
-    return result
-
-
 def explain_host_dependency(session: Session, bubblewrap_path: str) -> str:
-    """Return the reason why a plan without a `network` setting cannot be sandboxed, or "".
-
-    This is the case if the plan tests for a host file that the sandbox would hide.
-    """
+    """Describe the plan's test for a host file that the sandbox hides, or return ""."""
     if not FILE_TEST.search(session.steps_text):
         return ""
     sandbox = create_sandboxed_session(
@@ -164,7 +122,7 @@ def run_with_network[T](
     the build restarts with the network as soon as a step tries to use it.
     """
     network_requested = session.plan.build.network
-    network_marker = AccessMarker(session, "network")
+    network_marker = NetworkMarker(session)
     if network_requested or interactive or network_marker.exists:
         if not network_requested and not interactive:
             session.reporter.warning(suggest_network_setting(session))
@@ -251,14 +209,14 @@ def suggest_network_setting(session: Session) -> str:
     )
 
 
-class AccessMarker:
-    """A marker file which records that a plan needs "network" or "host" access.
+class NetworkMarker:
+    """A marker file which records that a plan needs network access.
 
     The marker becomes invalid when the plan's text changes.
     """
 
-    def __init__(self, session: Session, need: str) -> None:
-        self.path = session.root.path / "cache" / "build" / f".{session.ident.name}.{need}"
+    def __init__(self, session: Session) -> None:
+        self.path = session.root.path / "cache" / "build" / f".{session.ident.name}.network"
         self.plan_hash = blake2b(session.plan_text.encode(), digest_size=32).hexdigest()
 
     @property

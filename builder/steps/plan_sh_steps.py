@@ -118,16 +118,16 @@ def evaluate(
     environ: Mapping[str, str],
     keys: KeyCache | None = None,
     sandbox: bool = True,
-    may_leave_sandbox: bool = True,
+    requires_sandbox: bool = False,
     network: bool | None = None,
 ) -> Variables:
     """Source a plan.sh, which runs its top-level code, and return its variables.
 
     `network` has the same meaning as the setting under [build]. If it is None, the plan is first
-    sourced offline, and again with the network or without the sandbox if it turns out to need that.
+    sourced offline, and again with the network if it turns out to need that.
     Raise PlanError if the plan cannot be sourced.
     """
-    find = find_bubblewrap if may_leave_sandbox else require_bubblewrap
+    find = require_bubblewrap if requires_sandbox else find_bubblewrap
     bubblewrap = find(root, environ) if sandbox else Bubblewrap(program="")
     key_cache = keys or KeyCache.choose(root, environ)
     with tempfile.TemporaryDirectory(prefix="stead-plan-") as scratch:
@@ -159,26 +159,12 @@ def evaluate(
                 root=root,
                 environ=environ,
             )
-            return read_variables(
-                location,
-                directory,
-                base_env,
-                environ,
-                plan_sandbox,
-                allow_host_fallback=network is None and may_leave_sandbox,
-            )
+            return read_variables(location, directory, base_env, environ, plan_sandbox)
 
         try:
             return attempt(online=network is True)
         except NetworkNeededError:
             return attempt(online=True)
-        except HostNeededError:
-            bubblewrap = Bubblewrap(program="")  # This makes `attempt` skip the sandbox.
-            return attempt(online=True)
-
-
-class HostNeededError(Exception):
-    """A plan.sh without a `network` setting tried to read host files while being sourced."""
 
 
 class RemountNeededError(Exception):
@@ -191,14 +177,8 @@ def read_variables(
     base_env: Mapping[str, str],
     environ: Mapping[str, str],
     sandbox: Sandbox | None,
-    *,
-    allow_host_fallback: bool,
 ) -> Variables:
-    """Run the bash process until it has sent the plan's variables, and return them.
-
-    `allow_host_fallback` is true for a plan without a `network` setting. If the sandbox blocks such
-    a plan, raise HostNeededError.
-    """
+    """Run the bash process until it has sent the plan's variables, and return them."""
     received: list[Variables] = []
 
     def handle(verb: str, fields: Sequence[str]) -> str:
@@ -225,12 +205,6 @@ def read_variables(
             log.close()
         lines = process.tail(log.path)
     refusal = find_refusal(lines, sandbox.mounts, exists_on_host) if sandbox else None
-    if (
-        allow_host_fallback
-        and refusal
-        and refusal.needs_host(read_text(location.file), exists_on_host)
-    ):
-        raise HostNeededError
     for name in MISSING_FILE.findall("\n".join(lines)):
         path = os.path.normpath(location.directory / name)
         if sandbox is not None and is_hidden(path, sandbox.mounts, exists_on_host):
@@ -439,9 +413,10 @@ class ShellBuild(Struct):
                 if self.session.plan.build.network is None and (
                     error.errno == errno.ELOOP or os.path.lexists(archive)
                 ):
-                    self.session.denied_access.add("host")
                     raise BuildError(
-                        f"archive {name}", "is a host file that is not visible in the sandbox"
+                        f"archive {name}",
+                        "is a host file that is not visible in the sandbox",
+                        next=HOST_FILE_ADVICE,
                     ) from error
                 raise
         warn = self.session.reporter.tee(self.log).advise

@@ -195,10 +195,6 @@ def describe_sandbox_denial(
 ) -> str:
     """Describe what the sandbox denied to a step, or return "" if nothing was denied.
 
-    If the step needed a path on the host, add "host" to `session.denied_access`, so that the
-    build can be retried without the sandbox. A step that tried to read the signing keys gets no
-    retry.
-
     Raise NetworkNeededError if the step failed to reach a server on this host and the plan has no
     `network` setting.
     """
@@ -212,12 +208,7 @@ def describe_sandbox_denial(
             phrase in line for line in lines for phrase in PERMISSION_ERRORS
         ):
             return "attempted an operation that requires root on the host"
-    if denial is None:
-        return ""
-    reads_keys = str(session.options.keys.path) in denial.host_path
-    if denial.needs_host(session.steps_text, exists_on_host) and not reads_keys:
-        session.denied_access.add("host")
-    return denial.cause
+    return denial.cause if denial else ""
 
 
 def build_limit_error(session: Session, step: str, error: ExceededError, log: Path) -> BuildError:

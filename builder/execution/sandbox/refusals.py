@@ -55,19 +55,6 @@ class Refusal(NamedTuple):
 
     cause: str
     host_path: str = ""
-    is_write: bool = False
-
-    def needs_host(self, plan_text: str, exists_on_host: Callable[[str], bool]) -> bool:
-        """Return whether the plan needs a path that exists on the host.
-
-        A write counts only if the plan names the file or its directory. Otherwise, a tool such as
-        pip has chosen the place, and would install into the host without the sandbox.
-        """
-        if not self.is_write:
-            return bool(self.host_path)
-        path = PurePath(self.host_path)
-        named_paths = set(map(PurePath, iter_plan_paths(plan_text)))
-        return bool({path, path.parent} & named_paths) and exists_on_host(str(path.parent))
 
 
 def find_refusal(
@@ -86,7 +73,7 @@ def find_refusal(
         if any(phrase in line for phrase in READ_ONLY_ERRORS):
             for path in extract_paths(line):
                 cause = f"tried to write to {path}, which is outside the build directories"
-                return Refusal(cause, path, is_write=True)
+                return Refusal(cause, path)
         if any(phrase in line for phrase in MISSING_FILE_ERRORS):
             for path in extract_paths(line):
                 if is_hidden(path, mounts, exists_on_host):

@@ -32,7 +32,7 @@ def prepare_options(request: BuildPackage | CheckPackages) -> Options:
         has_release_per_key=request.has_depot,  # Each deployer has a separate key.
         is_for_other_root=True,
         sandbox=request.sandbox,
-        may_leave_sandbox=False,
+        requires_sandbox=True,
     )
     keys = options.keys
     has_signing_key = any(

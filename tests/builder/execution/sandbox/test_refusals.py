@@ -3,7 +3,7 @@
 import pytest
 
 from builder.execution.sandbox.host import exists_on_host
-from builder.execution.sandbox.refusals import find_hidden_path, find_refusal
+from builder.execution.sandbox.refusals import find_hidden_path
 
 
 def test_standard_devices_are_not_reported_as_hidden():
@@ -37,18 +37,3 @@ def test_a_pattern_is_a_host_path_only_if_it_matches_a_file(tmp_path):
     assert find_hidden_path(f"cp {pattern} .", [], exists_on_host) == ""
     (tmp_path / "a.whl").touch()
     assert find_hidden_path(f"cp {pattern} .", [], exists_on_host) == pattern
-
-
-@pytest.mark.parametrize(
-    ("plan", "path", "needs_host"),
-    [
-        ("touch /srv/data/new", "/srv/data/new", True),
-        ("cp new /srv/data/", "/srv/data/new", True),
-        ("touch /srv/missing/new", "/srv/missing/new", False),
-        ("pip install six", "/srv/data/six.py", False),
-    ],
-)
-def test_a_write_needs_the_host_only_if_the_plan_names_an_existing_place(plan, path, needs_host):
-    exists = {"/srv/data"}.__contains__
-    refusal = find_refusal([f"Read-only file system: '{path}'"], [], exists)
-    assert refusal.needs_host(plan, exists) == needs_host

@@ -1,7 +1,7 @@
 """Tests for builds in a real bubblewrap sandbox.
 
 A plan that sets `network` under `[build]` is strictly confined. A legacy plan lacks that key, and
-is retried with fewer restrictions if the sandbox blocks it.
+is retried with network access if it tries to use the network.
 
 A `Workshop` builds and installs packages in a temporary Stead root directory.
 
@@ -143,15 +143,13 @@ def test_legacy_plan_is_retried_with_network_access(
     assert (plan_dir / "runs").read_text() == "x\nx\nx\n"
 
 
-def test_only_legacy_plan_may_write_to_the_host(
-    workshop: Workshop, read_only_dir: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("settings", ["network = false", ""])
+def test_no_plan_may_write_to_the_host(
+    workshop: Workshop, read_only_dir: Path, settings: str
 ) -> None:
-    step = f'touch "{read_only_dir}/new"'
     with pytest.raises(BuildError, match="tried to write to"):
-        workshop.build(write_build_plan(workshop, step))
-    workshop.build(write_build_plan(workshop, step, ""))
-    assert "Retrying the build without the sandbox" in capsys.readouterr().err
-    assert (read_only_dir / "new").exists()
+        workshop.build(write_build_plan(workshop, f'touch "{read_only_dir}/new"', settings))
+    assert not (read_only_dir / "new").exists()
 
 
 @pytest.fixture
@@ -167,8 +165,6 @@ def host_dir(tmp_path: Path) -> Path:
     "step",
     [
         'cp -a {tree}/file "$out"',
-        # This step would silently succeed in the sandbox.
-        'if [ -f {tree}/file ]; then cp {tree}/file "$out"; else echo none >"$out/file"; fi',
         # This step's error message does not include the path.
         (
             "python3 -c \"import socket as s; s.socket(s.AF_UNIX).connect('{tree}/socket')\"; "
@@ -177,27 +173,32 @@ def host_dir(tmp_path: Path) -> Path:
         '{tree}/tool "$out"',
     ],
 )
-def test_only_legacy_plan_may_read_host_files(
-    workshop: Workshop, host_dir: Path, step: str, capsys: pytest.CaptureFixture[str]
+def test_reading_host_files_needs_the_option_no_sandbox(
+    workshop: Workshop, host_dir: Path, step: str
 ) -> None:
-    """The build falls back to running unsandboxed, and later builds do so from the start."""
     (host_dir / "tool").write_text(f'#!/bin/sh\ncp {host_dir}/file "$1"\n')
     (host_dir / "tool").chmod(0o755)
     text = step.format(tree=host_dir)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(host_dir / "socket"))
         server.listen()
-        built = workshop.build(write_install_plan(workshop, text, ""))
-        assert (workshop.install(built).path / "file").read_text() == "of the host\n"
-        assert capsys.readouterr().err.count("without the sandbox for backward compatibility") == 1
-        built = workshop.build(write_install_plan(workshop, text, ""), release="20260102030406")
-        assert built.logs is not None
-        # A single attempt leaves two logs, for the install and package steps.
-        assert len(list(built.logs.iterdir())) == 2
-        # A strict plan fails, unless its step tolerates the missing file.
-        if " else " not in text:
-            with pytest.raises(BuildError):
-                workshop.build(write_install_plan(workshop, text), release="20260102030407")
+        with pytest.raises(BuildError):
+            workshop.build(write_install_plan(workshop, text))
+        plan_dir = write_install_plan(workshop, text, "")
+        with pytest.raises(BuildError) as refusal:
+            workshop.build(plan_dir)
+        assert "--no-sandbox" in refusal.value.next
+        built = workshop.build(plan_dir, sandbox=False)
+    assert (workshop.install(built).path / "file").read_text() == "of the host\n"
+
+
+def test_a_test_for_a_hidden_host_file_is_reported(
+    workshop: Workshop, host_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    step = f'if [ -f {host_dir}/file ]; then echo host; else echo none; fi >"$out/file"'
+    built = workshop.build(write_install_plan(workshop, step, ""))
+    assert (workshop.install(built).path / "file").read_text() == "none\n"
+    assert f"{host_dir}/file" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -211,17 +212,14 @@ def test_a_failure_without_a_host_path_is_not_repeated(workshop: Workshop, failu
 
 
 @pytest.mark.parametrize("place", ["step", "top level"])
-def test_a_build_that_must_stay_in_the_sandbox_fails_instead(
+def test_plan_sh_that_needs_a_host_file_stays_in_the_sandbox(
     workshop: Workshop, host_dir: Path, place: str
 ) -> None:
-    """This holds even after another build of the plan has left the sandbox."""
     script = f"cat {host_dir}/file && touch {host_dir}/escaped"
     plan_sh = f"do_build() {{ {script}; }}" if place == "step" else f"do_build() {{ :; }}; {script}"
     plan_dir = workshop.plan(f"{SHELL_PLAN}{plan_sh}\n", file="plan.sh")
-    workshop.build(plan_dir)
-    (host_dir / "escaped").unlink()
     with pytest.raises(BuildError if place == "step" else PlanError):
-        workshop.build(plan_dir, release="20260102030406", may_leave_sandbox=False)
+        workshop.build(plan_dir)
     assert not (host_dir / "escaped").exists()
 
 
@@ -246,13 +244,15 @@ def test_legacy_plan_cannot_read_signing_keys(workshop: Workshop) -> None:
         workshop.build(write_build_plan(workshop, f"cat {workshop.keys.path}/*.key", ""))
 
 
-def test_legacy_plan_sh_may_read_host_files(workshop: Workshop, host_dir: Path) -> None:
+def test_plan_sh_reads_host_files_without_the_sandbox(workshop: Workshop, host_dir: Path) -> None:
     """This includes the plan's top-level code and the archives that it unpacks."""
     subprocess.run(["tar", "-cf", host_dir / "x.tar", "-C", host_dir, "file"], check=True)
     plan_sh = f"{SHELL_PLAN}do_build() {{ :; }}\n"
     text = plan_sh.replace("pkg_version=1", f"pkg_version=$(wc -l <{host_dir}/file)")
     text = text.replace("echo small", f'cp {host_dir}/file "$pkg_prefix/copied"; echo small')
-    built = workshop.build(workshop.plan(text, file="plan.sh"))
+    with pytest.raises(PlanError):
+        workshop.build(workshop.plan(text, file="plan.sh"))
+    built = workshop.build(workshop.plan(text, file="plan.sh"), sandbox=False)
     assert (built.ident.version, (workshop.install(built).path / "copied").read_text()) == (
         "1",
         "of the host\n",
@@ -261,7 +261,10 @@ def test_legacy_plan_sh_may_read_host_files(workshop: Workshop, host_dir: Path) 
         "echo small",
         f'ln -s {host_dir}/x.tar "$HAB_CACHE_SRC_PATH/"; unpack_file x.tar; echo small',
     )
-    workshop.build(workshop.plan(text, file="plan.sh"), release="20260102030406")
+    plan_dir = workshop.plan(text, file="plan.sh")
+    with pytest.raises(BuildError):
+        workshop.build(plan_dir, release="20260102030406")
+    workshop.build(plan_dir, release="20260102030406", sandbox=False)
 
 
 def test_build_paths_user_and_hostname_are_reproducible(tmp_path: Path) -> None:
@@ -424,7 +427,7 @@ def test_a_deployment_obtains_bubblewrap(
         lambda name, **kwargs: None if name == "bwrap" else which(name, **kwargs),
     )
     plan_dir = write_build_plan(workshop, 'test "$PWD" = /build/src', "network = false")
-    workshop.build(plan_dir, may_leave_sandbox=False)
+    workshop.build(plan_dir, requires_sandbox=True)
 
 
 @pytest.mark.parametrize("file", ["plan.toml", "plan.sh"])
@@ -441,10 +444,10 @@ def test_a_deployment_runs_no_code_without_user_namespaces(workshop: Workshop, f
     }
     plan_dir = workshop.plan(texts[file], file=file)
     with pytest.raises(SteadError) as refusal:
-        workshop.build(plan_dir, environ=environ, may_leave_sandbox=False)
+        workshop.build(plan_dir, environ=environ, requires_sandbox=True)
     assert refusal.value.error_code == ErrorCode.NO_SANDBOX
     assert not trace.exists()
-    workshop.build(plan_dir, environ=environ, may_leave_sandbox=False, sandbox=False)
+    workshop.build(plan_dir, environ=environ, requires_sandbox=True, sandbox=False)
     assert trace.exists()
 
 
