@@ -105,7 +105,7 @@ def build_options(
     """Return the settings that the project controls, without any that old hosts would reject."""
     keys = CONTROLLED_KEYS | {"publish"} if isolate else CONTROLLED_KEYS
     options = LoadOptions.between(BLANK_SPEC, build_spec(project, record, isolate=isolate), keys)
-    # Released clients reload the application unless the record has the spelling of stead.toml.
+    # Records have the spelling of stead.toml, so any other spelling would count as a change.
     policy = {**(options.policy or {}), "min_healthy_time": project.health_check_period}
     limits = [f"{name}={amount}" for name, amount in sorted(project.limits.items())]
     if has_old_hosts:

@@ -1,6 +1,6 @@
 """Convert load options to and from the strings in a project's record and cutover journal.
 
-Released clients and agents read these strings, which look like `--limit=memory=1GiB`.
+Clients and agents read these strings, which look like `--limit=memory=1GiB`.
 """
 
 from __future__ import annotations
@@ -13,11 +13,6 @@ from supervisor.model.spec.update_policy import POLICY_BY_KEY
 
 ISOLATE_OPTION: Final = "--isolate=true"
 ALL_SETTINGS: Final = OPTION_SETTINGS | POLICY_BY_KEY
-# Released clients reload the application unless they find their own strings in their own order.
-RELEASED_ORDER: Final = (
-    *("strategy", "min_healthy_time", "max_unavailable", "warm_up_s", "traffic_check", "jobs"),
-    *("limits", "instances", "run_on", "isolate", "publish", "aws_role"),
-)
 
 
 def format_options(options: LoadOptions) -> tuple[str, ...]:
@@ -25,12 +20,23 @@ def format_options(options: LoadOptions) -> tuple[str, ...]:
     if options.warm_up_s:
         values["warm_up_s"] = f"{options.warm_up_s:g}"
     texts = []
-    for name in dict.fromkeys((*RELEASED_ORDER, *ALL_SETTINGS)):
+    for name, setting in ALL_SETTINGS.items():
         value = values.get(name, [])
         for item in value if isinstance(value, list) else [value]:
             text = item if isinstance(item, str) else str(item).lower().removesuffix(".0")
-            texts.append(f"{ALL_SETTINGS[name].option_names[-1]}={text}")
+            texts.append(f"{setting.option_names[-1]}={text}")
     return tuple(texts)
+
+
+def matches_options(stored: Sequence[str], options: LoadOptions) -> bool:
+    """Return whether the stored strings are those of the options, in any order of the settings."""
+    return sorted(stored, key=get_option_name) == sorted(
+        format_options(options), key=get_option_name
+    )
+
+
+def get_option_name(text: str) -> str:
+    return text.partition("=")[0]
 
 
 def read_options(stored: Sequence[str]) -> LoadOptions:

@@ -36,7 +36,12 @@ from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
-from stead.project.stored_options import ISOLATE_OPTION, format_options, read_options
+from stead.project.stored_options import (
+    ISOLATE_OPTION,
+    format_options,
+    matches_options,
+    read_options,
+)
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
@@ -46,7 +51,6 @@ from steadlib.errors import (
     NotFoundError,
     ServiceError,
     SteadError,
-    with_next,
 )
 from steadlib.polling import poll_until
 from supervisor.base.control.progress import WarningEvent, get_event
@@ -190,7 +194,7 @@ def deploy(
         hosts.snapshots.clear()
         hosts.read_snapshots(partial(queries.iter_after_rollout, hosts, release=release))
         map_concurrently(hosts.running, Host.refresh_services)
-        if hosts.project_record.options != format_options(options):
+        if not matches_options(hosts.project_record.options, options):
             apply_load_options(hosts, options)
         # Start the remaining hosts last, once the release has proved healthy on the others.
         start_on_other_hosts(hosts, release, binds)
@@ -404,10 +408,9 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
     may_differ_on_hosts = hosts.project_record.changing or has_other_isolation
     if has_other_isolation and not hosts.is_isolated:
         old_options = (*old_options, ISOLATE_OPTION)
-    new_options = format_options(options)
-    if old_options == new_options and not may_differ_on_hosts:
-        extend_deadlines(hosts, options)
+    if matches_options(old_options, options) and not may_differ_on_hosts:
         return
+    new_options = format_options(options)
     wait_s = START_TIMEOUT_S + options.warm_up_s if has_ever_been_healthy(hosts) else 0
 
     def load(host: Host, old: ServiceSpec, new: ServiceSpec) -> None:
@@ -448,23 +451,6 @@ def apply_load_options(hosts: Hosts, options: LoadOptions) -> None:
         hosts.update_record(options=old_options)
         raise
     hosts.update_record(options=new_options, changing=False)
-
-
-def extend_deadlines(hosts: Hosts, options: LoadOptions) -> None:
-    """Extend the deadlines that released clients left at their defaults. Nothing restarts."""
-    if desired_state.compute_deadline_s(options) == DEFAULT_POLICY.deadline_s:
-        return
-    for host in hosts.running:
-        if (spec := host.read_specs().get(hosts.project.service)) is None:
-            continue
-        if conflict := desired_state.find_absent_conflict(spec, options):
-            host.say(f"warning: {with_next(conflict)}")
-        deadlines = desired_state.choose_deadlines(spec.policy, options, options)
-        changes = LoadOptions(name=hosts.project.service, policy=deadlines)
-        if changes.apply_to(spec) != spec:
-            host.send(
-                LoadService(ident=str(spec.ident), options=changes, force=True, by=hosts.user_name)
-            )
 
 
 @contextmanager
