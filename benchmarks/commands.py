@@ -45,7 +45,7 @@ SUPERVISOR_COMMANDS = {
     "svc status": "svc status",
     "svc start": "svc start s0",  # The service is already running, so only the command is timed.
     "config show": "config show s0",
-    "deploy status": "deploy status",
+    "rollout status": "rollout status",
     "why": "why s0",
 }
 COMMANDS = STANDALONE_COMMANDS | SUPERVISOR_COMMANDS

@@ -27,7 +27,7 @@ from tests.support.supervisor.real_supervisor import STEAD
 
 def time_restore(fleet: ChangedFleet, expected: tuple[int, str], *options: str) -> float:
     """Run a restore, check that all hosts return `expected`, and return the elapsed seconds."""
-    command = [*STEAD, "deploy", "restore", *options, "--yes", "--wait", "900"]
+    command = [*STEAD, "rollout", "restore", *options, "--yes", "--wait", "900"]
     started_at = time.monotonic()
     subprocess.run(
         command, env={**os.environ, "STEAD_ROOT": str(fleet.watcher.root.path)}, check=True

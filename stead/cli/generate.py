@@ -17,7 +17,7 @@ import click
 
 from stead.aws.deployment.core.policies import Names, build_caller_policy, build_stack_policy
 from stead.cli import index
-from stead.cli.groups import FORMER_NAMES, GROUPS
+from stead.cli.groups import GROUPS
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.declare import Command, IndexEntry, Section
 from supervisor.features.clouds.aws.permissions import load_permissions
@@ -138,15 +138,6 @@ def find_commands() -> dict[str, Command]:
     return commands
 
 
-def list_former_names(command: Command) -> list[str]:
-    """Return a command's former names, including its name in a group that was renamed."""
-    group, _, word = command.path.rpartition(" ")
-    return [
-        *command.former_names,
-        *(f"{former} {word}" for former, name in FORMER_NAMES.items() if name == group),
-    ]
-
-
 def render_index(commands: Mapping[str, Command]) -> str:
     """Return the JSON index, which maps every name of a command to its `module:function`.
 
@@ -154,8 +145,7 @@ def render_index(commands: Mapping[str, Command]) -> str:
     """
     entries: dict[str, IndexEntry] = {}
     for target, command in commands.items():
-        former_names = list_former_names(command)
-        for path in (command.path, *command.aliases, *former_names):
+        for path in (command.path, *command.aliases):
             if path in entries:
                 raise ValueError(
                     f"{target} and {entries[path]['target']} both declare `stead {path}`"
@@ -168,8 +158,6 @@ def render_index(commands: Mapping[str, Command]) -> str:
             if path != command.path:  # Suggestions should point only to the main name.
                 entries[path].pop("synonyms", None)
                 entries[path].pop("top_level_synonyms", None)
-            if path in former_names:
-                entries[path]["hidden"] = True
     lines = ",\n".join(f'  "{path}": {json.dumps(entries[path])}' for path in sorted(entries))
     return "{\n" + lines + "\n}\n"
 
@@ -237,9 +225,6 @@ def describe_command(command: Command) -> Iterator[str]:
         yield "Requires Linux."
     for alias in command.aliases:
         yield f"Alias: `stead {alias}`."
-    if former_names := list_former_names(command):
-        former_commands = ", ".join(f"`stead {name}`" for name in former_names)
-        yield f"Also accepted: {former_commands}."
 
 
 def describe_options(

@@ -126,11 +126,3 @@ GROUPS: Final = {
     ),
     "aws": Group("Manage hosts on Amazon EC2", Section.FLEET),
 }
-# Former names keep working, but help, completion and suggestions do not show them.
-FORMER_NAMES: Final = {"deploy": "rollout", "pkg evidence": "pkg attestations"}
-for former_name, current_name in FORMER_NAMES.items():
-    GROUPS[former_name] = GROUPS[current_name]._replace(synonyms="")
-# A user who types `stead deploy` may want to deploy a project, so its help has its own text.
-GROUPS["deploy"] = Group(
-    "Manage rollouts, like `stead rollout`. To deploy a project, use `stead up`."
-)

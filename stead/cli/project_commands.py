@@ -14,7 +14,6 @@ FORWARDED: Final = (
     "config history",
     "doctor",
     "events",
-    "figures",
     "incident",
     "metrics",
     "ring members",
@@ -54,8 +53,7 @@ def parse_project_command(
     if len(args) > 1 and args[0] == "--on":
         _, host, *args = args
     paths = (*FORWARDED, *FORWARDED_TO_NAMED_HOST) if host else FORWARDED
-    words = ["rollout", *args[1:]] if args and args[0] == "deploy" else list(args)  # An alias.
-    if not any(words[: len(path.split())] == path.split() for path in paths):
+    if not any(list(args[: len(path.split())]) == path.split() for path in paths):
         return None
     options = {arg.partition("=")[0] for arg in args}
     if host == "all" or "://" in host or options & {"-h", "--help", "--root"}:

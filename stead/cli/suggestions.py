@@ -5,7 +5,7 @@ from difflib import SequenceMatcher, get_close_matches
 from typing import Final
 
 from stead.cli import habitat
-from stead.cli.groups import FORMER_NAMES, GROUPS
+from stead.cli.groups import GROUPS
 from stead.cli.index import VERBS
 
 # VERBS maps each command's path, such as `svc load`, to its index entry. The next two tables map a
@@ -28,6 +28,7 @@ RISKY_COMMANDS: Final = frozenset(
     command for command, entry in VERBS.items() if entry.get("affects_others")
 )
 ADVICE_BY_COMMAND: Final = {  # Advice for commands that have no direct equivalent.
+    "deploy": "use `stead apply` or `stead up` to deploy, or `stead rollout` to manage rollouts",
     "depot stop": "the depot runs in the foreground: stop its process or systemd unit",
     "depot restart": "the depot runs in the foreground: restart its process or systemd unit",
     "pkg sbom": "use `stead pkg attestations show IDENT --document sbom`",
@@ -44,7 +45,6 @@ TYPO_SIMILARITY: Final = 0.78
 
 def suggest_command(group_path: str, args: list[str]) -> str:
     """Return the advice to append to the error for an unknown command in the group `group_path`."""
-    group_path = FORMER_NAMES.get(group_path, group_path)
     words = [*group_path.split(), *args]
     # Look for specific advice, starting with the longest command. A command has at most 3 words.
     for length in range(min(len(words), 3), len(group_path.split()), -1):
@@ -54,7 +54,7 @@ def suggest_command(group_path: str, args: list[str]) -> str:
     visible_commands = [command for command, entry in VERBS.items() if not entry.get("hidden")]
     commands = [
         *visible_commands,
-        *(group for group in GROUPS if group and group not in FORMER_NAMES),
+        *(group for group in GROUPS if group),
     ]
     suggestions = (
         match_synonyms(group_path, args, commands)

@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from stead.cli import index
-from stead.cli.groups import EPILOG, FORMER_NAMES, GROUPS, OVERVIEW
+from stead.cli.groups import EPILOG, GROUPS, OVERVIEW
 from stead.cli.index import VERBS
 from stead.cli.suggestions import suggest_command
 from steadlib.cli.declare import Section
@@ -111,12 +111,7 @@ class LazyGroup(click.Group):
 
 def is_listed(path: str) -> bool:
     """Return whether the help of the parent group shows this command or group."""
-    if path in GROUPS:
-        return path not in FORMER_NAMES
-    group, _, word = path.rpartition(" ")
-    # A group with a former name shows the same commands as the group that replaced it.
-    entry = VERBS.get(f"{FORMER_NAMES[group]} {word}") if group in FORMER_NAMES else VERBS[path]
-    return entry is not None and not entry.get("hidden")
+    return path in GROUPS or not VERBS[path].get("hidden")
 
 
 def get_section(path: str) -> Section | None:

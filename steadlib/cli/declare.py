@@ -48,7 +48,6 @@ class Command(click.Command):
     path: str
     traits: Traits
     aliases: Sequence[str]
-    former_names: Sequence[str]
     last_section: str | None
     usage_exit_code: int | None
 
@@ -93,7 +92,6 @@ def command(
     summary: str,
     *,
     aliases: Sequence[str] = (),
-    former_names: Sequence[str] = (),
     last_section: str | None = None,
     forwards_arguments: bool = False,
     usage_exit_code: int | None = None,
@@ -103,7 +101,6 @@ def command(
 
     Args:
         aliases: Other paths of the command.
-        former_names: Aliases that help and completion do not show.
         last_section: Show the options in sections, and put those without a section in this one.
         forwards_arguments: Treat everything from the first argument on as arguments of another
             program.
@@ -122,7 +119,6 @@ def command(
         new_command.path = path
         new_command.traits = traits
         new_command.aliases = aliases
-        new_command.former_names = former_names
         new_command.last_section = last_section
         new_command.usage_exit_code = usage_exit_code
         return new_command

@@ -101,7 +101,7 @@ def test_the_laptop_finds_its_backup_key(data_dir: Path, monkeypatch: pytest.Mon
 
 
 def test_metrics_have_the_values_that_the_release_showed(release: str, data_dir: Path) -> None:
-    """`stead figures` shows only the last week, so the test reads the file for a fixed time."""
+    """`stead metrics` shows only the last week, so the test reads the file for a fixed time."""
     # A step is the index of a time interval, and a cell holds that interval's measurements.
     step = HOUR.step_at(datetime.fromisoformat(RECORDINGS[release].metrics_at).timestamp())
     (cell,) = read_cells(

@@ -85,7 +85,7 @@ def test_export_restores_lost_host_on_empty_root(tmp_path: Path) -> None:
         run(old_root, "config", "apply", "later.default", stdin='word = "before its service"\n')
         run(old_root, "file", "upload", "web.default", str(tmp_path / "photo.png"))
         run(old_root, "sup", "token", "create", "--name", "ann", "--role", "operate")
-        run(old_root, "deploy", "freeze", "-m", "audit")
+        run(old_root, "rollout", "freeze", "-m", "audit")
         run(old_root, "svc", "load", "t/web", "--wait", "30")
         install_releases(old_root, NEW)
         run(

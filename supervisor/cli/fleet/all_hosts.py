@@ -57,7 +57,6 @@ QUICK_COMMANDS: Final = (
     "svc status",
     "why",
     "metrics",
-    "figures",
     "ring status",
     "ring members",
     "ring records",

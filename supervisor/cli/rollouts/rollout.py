@@ -396,7 +396,6 @@ def skip(group: str, host: str, root: str | None, why: str, as_json: bool) -> No
     "Block rollouts in one group or in all groups",
     scope="ring",
     affects_others=True,
-    former_names=["deploy hold"],
     synonyms="lock",
 )
 @click.argument("group", required=False)
@@ -431,7 +430,6 @@ def freeze(group: str | None, root: str | None, until: str | None, why: str, as_
     "Lift a rollout freeze",
     scope="ring",
     affects_others=True,
-    former_names=["deploy lift"],
     synonyms="thaw unlock",
 )
 @click.argument("group", required=False)

@@ -41,7 +41,7 @@ class PendingRelease(Struct, frozen=True):
 class GroupLine(Struct, frozen=True, kw_only=True):
     """A service group's row in the overview.
 
-    `status` is the summary shown by `deploy status`. `members` contains all known members.
+    `status` is the summary shown by `rollout status`. `members` contains all known members.
     `pending_release` is the release that is waiting for approval, if any.
     """
 

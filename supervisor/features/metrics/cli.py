@@ -30,7 +30,6 @@ ASCII_BLOCKS = "_.:-=+*#"
     "Show CPU, memory, restart and request metrics over time",
     section=declare.Section.RUN,
     scope="host",
-    former_names=["figures"],
     synonyms="stats usage",
 )
 @click.argument("name", required=False)

@@ -20,7 +20,6 @@ from supervisor.features.simulate.messages import RehearsalSummary, RehearseRoll
 @declare.command(
     "simulate",
     "Simulate a rollout without changing anything",
-    former_names=["rehearse"],
     section=declare.Section.FLEET,
     scope="ring",
     synonyms="dry-run",

@@ -129,7 +129,7 @@ def test_cluster_build_matches_local_build_without_sharing_the_signing_key(
         if path.suffix == ".key" or "cluster/" in str(path)
     ] == []
     subprocess.run(
-        [STEAD, "pkg", "evidence", "verify", remote_results["j"]["result"]],
+        [STEAD, "pkg", "attestations", "verify", remote_results["j"]["result"]],
         env=workspace.env,
         check=True,
     )

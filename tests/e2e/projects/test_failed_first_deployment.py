@@ -64,7 +64,7 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
     # The project uses no depot (package server), so no diagnostic may mention one.
     assert (
         "depot"
-        not in lab.run(host, "stead why -n 1000; stead deploy status greeter.default").stdout
+        not in lab.run(host, "stead why -n 1000; stead rollout status greeter.default").stdout
     )
     assert "cannot verify" not in lab.run(host, "stead verify 2>&1").stdout
 

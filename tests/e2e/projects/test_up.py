@@ -91,7 +91,7 @@ def check_update_without_draining(ann: Laptop, lab: Lab, hosts: list[str]) -> No
     assert all(
         ": draining: " not in lab.run(host, "journalctl -o cat -u stead").stdout for host in hosts
     ), "no host should be drained during the update"
-    assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
+    assert "2 at a time" in lab.run(hosts[0], "stead rollout status greeter.default --json").stdout
     assert fetch_pages(lab, hosts) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")
 
@@ -122,7 +122,7 @@ def check_failures_roll_back(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
 def check_variables_roll_out(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     """Changes of variables and secrets are rolled out like releases."""
     ann.stead("set", "MOOD=glad")
-    assert "2 at a time" in lab.run(hosts[0], "stead deploy status greeter.default --json").stdout
+    assert "2 at a time" in lab.run(hosts[0], "stead rollout status greeter.default --json").stdout
     assert fetch_pages(lab, hosts) == {"two glad"}
     # This value crashes the application. It is a secret, so the error must not show it.
     assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood\n", code=Exit.SERVICE_FAILED)

@@ -111,7 +111,14 @@ finally:
 
 @pytest.mark.parametrize(
     "command_line",
-    ["svc status", "svc load a/b", "ring status", "deploy status", "config show web", "sup status"],
+    [
+        "svc status",
+        "svc load a/b",
+        "ring status",
+        "rollout status",
+        "config show web",
+        "sup status",
+    ],
 )
 def test_supervisor_client_commands_avoid_slow_imports(command_line: str, tmp_path: Path) -> None:
     """These commands run often, and importing asyncio would take a third of their startup time."""

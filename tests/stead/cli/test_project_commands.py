@@ -20,7 +20,7 @@ from stead.cli.project_commands import (
         ("incident list --env staging", ("incident list", "", "staging")),
         ("--on web1 why shop --env=staging -n 5", ("why shop -n 5", "web1", "staging")),
         ("--on web1 svc restart shop", ("svc restart shop", "web1", "")),
-        ("deploy skip shop.default web2", ("deploy skip shop.default web2", "", "")),
+        ("rollout skip shop.default web2", ("rollout skip shop.default web2", "", "")),
         ("--on web1 svc run-once shop", ("svc run-once shop", "web1", "")),
         # None means that the command is not forwarded. A restart needs a host from --on.
         ("svc restart shop", None),

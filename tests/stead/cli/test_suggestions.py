@@ -53,9 +53,9 @@ def list_suggestions(line: str) -> list[str]:
         ("svc list", "svc status"),
         ("svc reload web", "svc restart"),
         ("svc rm web", "svc unload"),
-        ("deploy list", "rollout status"),
-        ("deploy lsit", "rollout status"),
-        ("deploy abrot web", "rollout abort"),
+        ("rollout list", "rollout status"),
+        ("rollout lsit", "rollout status"),
+        ("rollout abrot web", "rollout abort"),
         ("ring leave", "ring depart"),
         ("origin key new", "origin key generate"),
         ("tail web", "svc logs"),
@@ -95,10 +95,10 @@ def test_commands_for_other_hosts_are_not_suggested_for_local_ones(group: str, w
 
 @pytest.mark.parametrize("word", READ_ONLY_WORDS)
 @pytest.mark.parametrize(
-    "group", ["deploy", "lease", "ring", "ring key", "config", "file", "origin", "depot token"]
+    "group", ["rollout", "lease", "ring", "ring key", "config", "file", "origin", "depot token"]
 )
 def test_read_only_word_never_suggests_risky_command(group: str, word: str) -> None:
-    """For example, `deploy list` must not suggest `deploy lift`, which releases a hold."""
+    """For example, `rollout list` must not suggest `rollout unfreeze`."""
     if f"{group} {word}" not in stead.VERBS:
         assert (
             not {

@@ -1,4 +1,4 @@
-"""Options and messages of `stead deploy …` and `stead rehearse` (cli/rollouts/rollout.py)."""
+"""Options and messages of `stead rollout …` and `stead simulate` (cli/rollouts/rollout.py)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RUNNING_ROLLBACK: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("option", ["--release", "--to"])
-@pytest.mark.parametrize("command", ["deploy start", "rehearse"])
+@pytest.mark.parametrize("command", ["rollout start", "simulate"])
 def test_deploy_and_rehearse_accept_the_same_release_options(
     command: str, option: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -48,7 +48,7 @@ def test_a_user_without_a_name_can_control_rollouts(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(
         getpass, "getuser", Mock(side_effect=KeyError("getpwuid(): uid not found: 12345"))
     )
-    CliRunner().invoke(stead.load("deploy pause"), ["web.default"], catch_exceptions=False)
+    CliRunner().invoke(stead.load("rollout pause"), ["web.default"], catch_exceptions=False)
     assert [fields["by"] for fields in requests] == [f"uid-{os.getuid()}"]
 
 
@@ -61,7 +61,7 @@ def test_unfinished_rollback_prints_the_watch_command(
         client, "send_raw", lambda *_, **__: {**RUNNING_ROLLBACK, "open": is_running}
     )
     result = CliRunner().invoke(
-        stead.load("deploy rollback"), ["web.default"], catch_exceptions=False
+        stead.load("rollout rollback"), ["web.default"], catch_exceptions=False
     )
     assert (
         "the rollout is still running; to follow it: stead rollout status web.default --watch"

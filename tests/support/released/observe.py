@@ -28,6 +28,14 @@ from tests.support.waiting import until
 
 PLAN = PROJECT / "tests/released/plan"
 ORIGIN, NAME = "old", "whole"
+# The keys under which the releases' recordings have these commands.
+RECORDED_AS = {
+    "rollout freeze": ("deploy freeze", "deploy hold"),
+    "rollout history": ("deploy history",),
+    "rollout status": ("deploy status",),
+    "rollout unfreeze": ("deploy lift",),
+    "simulate": ("rehearse",),
+}
 GROUP = f"{NAME}.default"
 
 
@@ -179,9 +187,10 @@ class Observer(ForkedScenario):
             if isinstance(row, dict) and isinstance(row.get("hooks"), dict):
                 # Use a placeholder, because the set of hooks that have run depends on timing.
                 row["hooks"] = dict.fromkeys(["NAME"] if row["hooks"] else [], "how it ended")
-        self.shapes["commands"][command] = merge_shapes(
-            self.shapes["commands"].get(command, "null"), get_shape(data)
-        )
+        for key in RECORDED_AS.get(command, (command,)):
+            self.shapes["commands"][key] = merge_shapes(
+                self.shapes["commands"].get(key, "null"), get_shape(data)
+            )
         return data
 
     def record_failure(
@@ -407,8 +416,8 @@ def record_groups(observer: Observer, ident: str, gateway: str) -> None:
     for command in (
         "config show",
         "config history",
-        "deploy status",
-        "deploy history",
+        "rollout status",
+        "rollout history",
         "lease status",
     ):
         observer.record(command, GROUP)
@@ -417,10 +426,10 @@ def record_groups(observer: Observer, ident: str, gateway: str) -> None:
     )
     observer.record("config diff", GROUP, "1")
     observer.record("config revert", GROUP, "1")
-    observer.record("rehearse", GROUP, "--to", ident)
+    observer.record("simulate", GROUP, "--to", ident)
     for command in (
-        "deploy freeze",
-        "deploy lift",
+        "rollout freeze",
+        "rollout unfreeze",
         "ring status",
         "ring members",
         "ring records",
@@ -429,8 +438,8 @@ def record_groups(observer: Observer, ident: str, gateway: str) -> None:
         observer.record(command)
     observer.record("why", NAME)
     observer.record("svc logs", NAME, "--lines", "1")
-    observer.record("deploy hold", GROUP)
-    observer.record("deploy lift", GROUP)
+    observer.record("rollout freeze", GROUP)
+    observer.record("rollout unfreeze", GROUP)
     host = observer.home / "host.toml"
     host.write_text(observer.command("export", env=observer.env).out)
     observer.record("apply", str(host), "--yes")

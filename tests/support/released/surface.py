@@ -34,6 +34,8 @@ REMOVED_MODULES = frozenset(
     }
 )
 
+# Former spellings of commands. The changelog names their replacements.
+REMOVED_COMMANDS = ("deploy ", "figures ", "pkg evidence ", "rehearse ")
 PACKAGES = ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
 MANUAL = PROJECT / "docs/reference/compatibility.md"
 Row = dict[str, Any]
@@ -158,6 +160,8 @@ def find_breaking_changes(released: list[Row], current: list[Row]) -> list[str]:
     problems = []
     for old in released:
         if old["kind"] == "module" and old["name"] in REMOVED_MODULES:
+            continue
+        if f"{old['name']} ".startswith(REMOVED_COMMANDS):
             continue
         new = current_by_name.get((old["kind"], old["name"])) or find_moved_name(old)
         if reason := "is gone" if new is None else describe_incompatibility(old, new):

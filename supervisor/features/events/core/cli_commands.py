@@ -35,12 +35,14 @@ RECORDED_IN_DOCUMENTS: Final = frozenset(
 SERVICE_COMMANDS: Final = frozenset(
     {"load", "unload", "start", "stop", "restart", "run once", "stop job"}
 )
+ROLLOUT_VERBS: Final = ("abort", "pause", "restore", "resume", "retry", "rollback", "skip")
 # The CLI command for each request whose name differs from it.
 CLI_NAMES: Final = {
     **{name: f"svc {name.replace(' ', '-')}" for name in SERVICE_COMMANDS},
     "term": "sup term",
-    "deploy hold": "deploy freeze",
-    "deploy lift": "deploy unfreeze",
+    **{f"deploy {verb}": f"rollout {verb}" for verb in ROLLOUT_VERBS},
+    "deploy hold": "rollout freeze",
+    "deploy lift": "rollout unfreeze",
     "config secret apply": "config apply --secret",
     "config secret store": "config apply --secret",
 }

@@ -1,4 +1,4 @@
-"""Tests for `stead pkg evidence`, which shows, adds and verifies a package's attestations.
+"""Tests for `stead pkg attestations`, which shows, adds and verifies a package's attestations.
 
 `beside(artifact)` is the path of the artifact's attestation file.
 """
@@ -43,33 +43,33 @@ def test_junit_results_are_added_and_tampering_is_detected(tmp_path: Path) -> No
     file, report = str(built.result), tmp_path / "report.xml"
 
     report.write_text(REPORT)
-    result = forked.stead("pkg", "evidence", "add", file, "--junit", str(report), env=env)
+    result = forked.stead("pkg", "attestations", "add", file, "--junit", str(report), env=env)
     assert result.returncode == 0, result.stderr
     assert_valid_statements(read_statements(beside(built.result)))
     for source in (file, "acme/web"):
-        result = forked.stead("pkg", "evidence", "show", source, "--json", env=env)
+        result = forked.stead("pkg", "attestations", "show", source, "--json", env=env)
         summary = json.loads(result.stdout)
         assert summary["tests"] == ["failed: 1 passed, 1 failed: tls"]
         assert summary["licenses"] == "MIT"
-        assert forked.stead("pkg", "evidence", "verify", source, env=env).returncode == 0
-    result = forked.stead("pkg", "evidence", "show", file, "--document", "sbom", env=env)
+        assert forked.stead("pkg", "attestations", "verify", source, env=env).returncode == 0
+    result = forked.stead("pkg", "attestations", "show", file, "--document", "sbom", env=env)
     assert json.loads(result.stdout)["bomFormat"] == "CycloneDX"
 
     # A modified file fails verification with exit code 4 (a trust error).
     (workshop.root.package(built.ident) / "bin/web").write_text("2\n")
-    result = forked.stead("pkg", "evidence", "verify", "acme/web", env=env)
+    result = forked.stead("pkg", "attestations", "verify", "acme/web", env=env)
     assert (result.returncode, "bin/web" in result.stderr) == (4, True), result.stderr
     # Attestations copied from another package fail in the same way.
     other = workshop.build(
         workshop.plan(PLAN.replace("echo 1", "echo 3"), name="other"), release="20260102030406"
     )
     beside(other.result).write_bytes(beside(built.result).read_bytes())
-    result = forked.stead("pkg", "evidence", "verify", str(other.result), env=env)
+    result = forked.stead("pkg", "attestations", "verify", str(other.result), env=env)
     assert (result.returncode, "a different package" in result.stderr) == (4, True), result.stderr
     # Without attestations, the command exits with 5 (not found) and suggests a next step.
     beside(other.result).unlink()
     beside(other.path).unlink()
-    result = forked.stead("pkg", "evidence", "show", str(other.result), env=env)
+    result = forked.stead("pkg", "attestations", "show", str(other.result), env=env)
     assert (result.returncode, "next:" in result.stderr) == (5, True), result.stderr
 
 

@@ -49,7 +49,7 @@ def test_only_a_depot_that_is_in_use_is_reported_as_unreachable(
             **({"url": "http://depot.test"} if depot == "of the service" else {}),
         )
         host.wait(100)
-        for output in (host.log(), host.stead("deploy", "status", "web.default").stdout):
+        for output in (host.log(), host.stead("rollout", "status", "web.default").stdout):
             if depot == "none":
                 assert "connection refused" not in output
             else:

@@ -48,7 +48,7 @@ def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
 def deploy(host: SimulatedSupervisor) -> None:
     """Deploy the second release. `[True]` describes one host that can run both instances."""
     command = host.stead(
-        "deploy",
+        "rollout",
         "start",
         "web.default",
         f"--release={WEB_2}",

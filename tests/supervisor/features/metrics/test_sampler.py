@@ -1,4 +1,4 @@
-"""Tests of metrics sampling and of `stead figures`, which prints the metrics, in virtual time."""
+"""Tests of metrics sampling and of `stead metrics`, which prints the metrics, in virtual time."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ def test_restart_count_survives_a_supervisor_restart(tmp_path: Path) -> None:
     install_package(root, "t/web/1.0/20260101000000")
     with simulated(root, parts=[lambda host: host.parts[Sampler]]) as host:
         host.load("t/web")
-        assert "metrics are sampled once a minute" in host.stead("figures", "web").stderr
+        assert "metrics are sampled once a minute" in host.stead("metrics", "web").stderr
         host.wait(61)
         host.exit("web", code=1)
         host.wait(61)
         host.kill_supervisor()
         host.wait(64)
-        report = json.loads(host.stead("figures", "web", "--json", "--span", "week").stdout)
+        report = json.loads(host.stead("metrics", "web", "--json", "--span", "week").stdout)
         assert (report["of"], sum(filter(None, report["figures"]["restarts"]))) == (
             "web.default",
             1,
         )
-        assert "restarts\t1 total" in host.stead("figures", "web").stdout
-        assert "serving\t1\t" in host.stead("figures", "--ring").stdout
-        assert [line.split("\t")[0] for line in host.stead("figures").stdout.splitlines()] == [
+        assert "restarts\t1 total" in host.stead("metrics", "web").stdout
+        assert "serving\t1\t" in host.stead("metrics", "--ring").stdout
+        assert [line.split("\t")[0] for line in host.stead("metrics").stdout.splitlines()] == [
             "processor",
             "memory",
             "disk",
         ]
-        assert "is not loaded" in host.stead("figures", "db").stderr
+        assert "is not loaded" in host.stead("metrics", "db").stderr
 
 
 def test_write_failure_is_logged_once_and_retried(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_write_failure_is_logged_once_and_retried(tmp_path: Path) -> None:
         host.settings.metrics_path.symlink_to(tmp_path / "missing" / "figures")
         host.wait(125)
         assert host.log().count("cannot store metrics") == 1
-        assert "cannot store metrics" in host.stead("figures").stderr
+        assert "cannot store metrics" in host.stead("metrics").stderr
         (tmp_path / "missing").mkdir()
         host.wait(125)
         assert host.send_command("figures")["trouble"] is None

@@ -1,4 +1,4 @@
-"""Tests of `stead deploy restore`, which returns service groups to their state at a past time.
+"""Tests of `stead rollout restore`, which returns service groups to their state at a past time.
 
 The `env` fixture wraps a simulated supervisor that runs release 1 of the service `api`.
 """
@@ -65,28 +65,28 @@ def test_restore_can_be_previewed_applied_and_undone(env: RestoreHarness) -> Non
     past_time = env.mark_restore_point()
     env.deploy("api", 2, body=b'word = "new"\nweb.domains = ["new.example.org"]\n')
     new, stead = env.running("api"), env.host.stead
-    assert stead("deploy", "restore", "--at", past_time, "--dry-run").stdout.splitlines()[1:] == [
+    assert stead("rollout", "restore", "--at", past_time, "--dry-run").stdout.splitlines()[1:] == [
         "api.default: rollout on 1 host, stage 1",
         f"  release  {make_release_ident('api', 2)} → {make_release_ident('api', 1)}",
         '  config   word: "new" → "old"',
         "  routes   new.example.org/ → old.example.org/",
         "service data, group files and secret values are not restored",
     ]
-    unconfirmed = stead("deploy", "restore", "--at", past_time)
+    unconfirmed = stead("rollout", "restore", "--at", past_time)
     assert unconfirmed.returncode == 6  # A conflict.
     assert env.running("api") == new
     assert "--yes" in unconfirmed.stderr
     assert (
         json.loads(
             stead(
-                "deploy", "restore", "api", "--at", past_time, "--yes", "--wait", "60", "--json"
+                "rollout", "restore", "api", "--at", past_time, "--yes", "--wait", "60", "--json"
             ).stdout
         )["result"]
         == "done"
     )
     assert env.running("api") == Running(1, "old", ("old.example.org",))
     for _ in range(2):  # A second undo must not redo the restore.
-        assert stead("deploy", "restore", "--undo", "--yes", "--wait", "60").returncode == 0
+        assert stead("rollout", "restore", "--undo", "--yes", "--wait", "60").returncode == 0
         assert env.running("api") == new
 
 

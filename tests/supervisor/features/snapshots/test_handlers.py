@@ -39,7 +39,7 @@ def test_a_new_host_gets_the_release_configuration_files_and_secrets(snapshot_fi
         host.load("t/web", strategy="rolling")
         assert read_web(host) == (WEB, "saved", "first-value")
         assert (host.root.service("web") / "files/motd").read_text() == "welcome"
-        assert "restored from a ring snapshot" in run(host, "deploy", "status", "web.default")
+        assert "restored from a ring snapshot" in run(host, "rollout", "status", "web.default")
 
 
 def test_an_outdated_snapshot_changes_nothing(snapshot_file, tmp_path):
@@ -82,7 +82,7 @@ def test_a_rollout_that_has_lost_all_its_hosts_continues_on_a_new_host(tmp_path)
     with new_host(tmp_path / "old") as host:
         set_up_web(host)
         install_package(host.root, NEWER, files=FILES)
-        run(host, "deploy", "start", "web.default", "--release", NEWER)
+        run(host, "rollout", "start", "web.default", "--release", NEWER)
         run(host, "ring", "snapshot", "save", tmp_path / "snapshot")
     with new_host(tmp_path / "new", NEWER) as host:
         run(host, "ring", "snapshot", "restore", tmp_path / "snapshot")

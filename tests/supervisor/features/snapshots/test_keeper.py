@@ -113,7 +113,7 @@ def test_a_stopped_host_starts_without_the_store_and_then_catches_up(store, tmp_
 
 def roll_out(host, release):
     install_package(host.root, release, files=FILES)
-    run(host, "deploy", "start", "web.default", "--release", release)
+    run(host, "rollout", "start", "web.default", "--release", release)
     host.until(
         "the rollout has ended",
         lambda: not host.send_command("deploy status", group="web.default")["open"],
@@ -134,8 +134,8 @@ def test_a_host_with_old_state_converges_in_an_empty_fleet(store, tmp_path, monk
         host.send_command("config apply", group="web.default", body=b'word = "later"', wait_s=60)
         host.wait(10)
         if case == "open rollout":
-            run(host, "deploy", "start", "web.default", "--release", NEWEST)
-            run(host, "deploy", "pause", "web.default")
+            run(host, "rollout", "start", "web.default", "--release", NEWEST)
+            run(host, "rollout", "pause", "web.default")
             host.wait(4)
         depots = type(host.internals.depots)
     # The original host returns while S3 is down, so it runs its old state until S3 is back.
@@ -291,7 +291,7 @@ def test_a_freeze_does_not_keep_a_returning_host_on_a_release_that_was_rolled_ba
         host.wait(10)
         host.load("t/web", strategy="rolling")
         host.send_command("deploy rollback", group="web.default", wait_s=60)
-        run(host, "deploy", "freeze", "web.default")
+        run(host, "rollout", "freeze", "web.default")
         host.wait(10)
     store.is_down = True
     with new_host(tmp_path / "old", parts=PARTS) as host:

@@ -69,7 +69,7 @@ def test_serving_state_is_unknown_for_dead_hosts_and_stale_reports() -> None:
 
 
 def test_rollback_status_shows_the_reason_and_the_unacknowledged_host() -> None:
-    """`deploy rollback` prints this status when it does not wait."""
+    """`rollout rollback` prints this status when it does not wait."""
     rollback = dataclasses.replace(ROLLOUT, mode=Mode.UNDO, command_reason="rollback by ann")
     status = assess_rollout(rollback, view(), stalled_s=0.0)
     assert (status.state, status.reason, status.blocking_host) == (

@@ -74,7 +74,7 @@ def test_state_survives_replacing_the_only_host_and_scaling_to_zero(aws, tmp_pat
         stead(first, "config", "apply", "--secret", "web.default", "password", given="first-value")
         first.load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
         install_package(first.root, NEWER, files=CRASHING)
-        stead(first, "deploy", "start", "web.default", "--release", NEWER)
+        stead(first, "rollout", "start", "web.default", "--release", NEWER)
         first.until(
             "the release is rolled back",
             lambda: (

@@ -1,4 +1,4 @@
-"""Tests of parsing the time in `stead deploy restore --at`."""
+"""Tests of parsing the time in `stead rollout restore --at`."""
 
 from __future__ import annotations
 
