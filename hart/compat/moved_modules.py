@@ -17,7 +17,7 @@ hart -> steadlib.compat: former_paths
 hart -> steadlib.http: http_library=session resolver
 hart -> steadlib.linux: account
 hart -> steadlib.server: listening
-hart.aws -> steadlib.clouds.aws: caller_identity client describe_instances errors metadata request
+hart.aws -> steadlib.clouds.aws: caller_identity client errors metadata request
 hart.checks -> hart.checks.core: check_file compare kinds rendering report
 hart.cli -> hart.cli: built_here=local_build_hint
 hart.cli -> stead.cli: group_help=tree habitat synonyms=suggestions
@@ -25,7 +25,7 @@ hart.cli -> steadlib.cli: click_command=declare console declare duration given_f
     invocation live_line options parameter=declare plain_line=declare questions text_layout
     value_types=declare
 hart.clouds -> steadlib.clouds: cloud table=registry
-hart.clouds.aws -> steadlib.clouds.aws: caller_identity client cloud describe_instances errors
+hart.clouds.aws -> steadlib.clouds.aws: caller_identity client cloud errors
     metadata request secrets
 hart.http -> steadlib.http: certificate connection library=session loopback network_error
     plain_response=session proxy session

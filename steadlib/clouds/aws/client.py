@@ -1,7 +1,6 @@
 """An asynchronous client for AWS APIs.
 
-This is the only module that imports aiobotocore. It does so on the first call, except that
-`list_instances` can work without it.
+This is the only module that imports aiobotocore. It does so on the first call.
 
 - Credentials, profiles and endpoints are resolved as in the AWS tools, from the environment,
   `~/.aws`, the container, the instance role and AWS_ENDPOINT_URL.
@@ -26,7 +25,6 @@ from msgspec import Struct
 
 from steadlib.about import advise_extra
 from steadlib.background import import_in_thread, run_in_thread
-from steadlib.clouds.aws.describe_instances import PAGE_SIZE, describe_instances
 from steadlib.clouds.aws.errors import (
     build_denial,
     classify_call_error,
@@ -41,6 +39,7 @@ AWS_CONNECT_S: Final = 5.0
 # The number of attempts for a throttled or failed call. With backoff, they take about half a
 # minute.
 MAX_ATTEMPTS: Final = 5
+PAGE_SIZE: Final = 1000  # Instances per page. AWS throttles unpaginated calls sooner.
 # The credentials of an assumed role are renewed this long before they expire.
 ROLE_RENEWAL_MARGIN_S: Final = 300.0
 CREDENTIALS_HINT: Final = (
@@ -138,18 +137,7 @@ class Aws:
     async def list_instances(
         self, filters: Sequence[Mapping[str, Any]], *, at: CallTarget = DEFAULT_TARGET
     ) -> list[dict[str, Any]]:
-        """Return the EC2 instances that match the DescribeInstances filters.
-
-        The results contain at least the fields needed to identify ring members. This method avoids
-        loading botocore if no other call has loaded it yet.
-        """
-        if self._session is None and not at.role:
-            matches, calls = await describe_instances(
-                self._environ, self.metadata, at.region, filters
-            )
-            self.call_counts["ec2:DescribeInstances"] += calls
-            if matches is not None:
-                return matches
+        """Return the EC2 instances that match the DescribeInstances filters."""
         pages = self.iter_pages(
             "ec2",
             "DescribeInstances",

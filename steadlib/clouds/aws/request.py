@@ -5,24 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from http.client import HTTPException
-from ssl import create_default_context
 from urllib.parse import urlsplit
 
 from steadlib.background import run_in_thread
 from steadlib.http.connection import create_connection
-from steadlib.http.proxy import Proxy
 
 
 async def request(
     method: str,
     url: str,
     headers: Mapping[str, str],
-    body: bytes | None = None,
     *,
     timeout_s: float,
     limit: int,
-    ca_file: str = "",
-    proxy: Proxy | None = None,
 ) -> tuple[int, bytes]:
     """Send a request, and return the status and up to `limit` bytes of the body.
 
@@ -31,10 +26,9 @@ async def request(
     """
 
     def send() -> tuple[int, bytes]:
-        context = create_default_context(cafile=ca_file) if ca_file else None
-        client = create_connection(url, timeout_s=timeout_s, proxy=proxy, context=context)
+        client = create_connection(url, timeout_s=timeout_s)
         try:
-            client.request(method, urlsplit(url).path or "/", body, dict(headers))
+            client.request(method, urlsplit(url).path or "/", headers=dict(headers))
             response = client.getresponse()
             return response.status, response.read(limit)
         except HTTPException as error:

@@ -24,7 +24,10 @@ from tests.support.paths import PROJECT
 # The manual names none of these, so nothing forwards them.
 REMOVED_MODULES = frozenset(
     {
+        "hart.aws.describe_instances",
+        "hart.clouds.aws.describe_instances",
         "stead.project.visitor",
+        "steadlib.clouds.aws.describe_instances",
         "supervisor.features.fleet.checker",
         "supervisor.features.fleet.core.diagnosis",
         "supervisor.features.fleet.core.group_status",

@@ -5,9 +5,11 @@ An error's `next` is its suggested next step.
 
 import asyncio
 import json
+import sys
 
 import pytest
 
+from steadlib.about import advise_extra
 from steadlib.clouds.aws import client
 from steadlib.clouds.aws.client import Aws, CallTarget
 from steadlib.errors import DeniedError, UnavailableError, UsageError
@@ -54,6 +56,32 @@ def test_all_pages_are_fetched(aws):
 def test_each_page_counts_as_one_call(aws):
     _, calls = list_two_pages()
     assert calls["ec2:DescribeInstances"] == 2
+
+
+def test_instances_are_listed_by_tag(aws):
+    async def scenario(connection):
+        for ring in ("prod & test", "other"):
+            tags = [{"ResourceType": "instance", "Tags": [{"Key": "ring", "Value": ring}]}]
+            await connection.call(
+                "ec2",
+                "RunInstances",
+                ImageId="ami-12c6146b",
+                MinCount=2,
+                MaxCount=2,
+                TagSpecifications=tags,
+            )
+        return await connection.list_instances([{"Name": "tag:ring", "Values": ["prod & test"]}])
+
+    instances, calls = run(scenario)
+    assert [instance["Tags"][0]["Value"] for instance in instances] == ["prod & test"] * 2
+    assert calls["ec2:DescribeInstances"] == 1
+
+
+def test_listing_instances_without_the_library_names_the_extra(aws, monkeypatch):
+    monkeypatch.setitem(sys.modules, "aiobotocore.session", None)
+    with pytest.raises(UsageError) as refusal:
+        run(lambda connection: connection.list_instances([]))
+    assert refusal.value.next == advise_extra("aws")
 
 
 def test_region_defaults_to_the_instance_metadata(aws, imds, monkeypatch):
