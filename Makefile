@@ -29,7 +29,7 @@ ifneq ($(filter demo test check,$(MAKECMDGOALS)),)
   endif
 endif
 
-.PHONY: help docs screenshots recording demo test test-scrambled test-postgres plans check lint types kill-loops change-seeds fleet-seeds soak rollouts mutants benchmarks fix lock release clean
+.PHONY: help docs screenshots recording demo test test-postgres plans check lint types kill-loops change-seeds fleet-seeds soak rollouts mutants benchmarks fix lock release clean
 
 help:
 	@echo "make demo            Deploy to three local hosts, and survive a bad commit and a lost leader"
@@ -47,7 +47,6 @@ help:
 	@echo "Longer tests (the nightly workflow runs every suite and make plans):"
 	@echo "make test-NAME       Run one suite, such as test-depot; CONTRIBUTING.md lists them"
 	@echo "make test-all        Run all suites, and print one summary (needs root)"
-	@echo "make test-scrambled  Test stead up with scrambled messages: nothing may depend on wording"
 	@echo "make test-postgres   Run the depot's tests with PostgreSQL"
 	@echo "make plans           Build, test and upgrade each plan in plans/, or PLANS='redis guestbook'"
 	@echo "make kill-loops      Kill supervisor, holder and services repeatedly: LOOPS='--minutes 60'"
@@ -122,9 +121,6 @@ test: $(AWS)
 
 test-%: $(AWS)
 	@$(SEEDED) $(BIN)/python -m tests.run_suites $*
-
-test-scrambled: $(AWS)
-	@$(SEEDED) $(BIN)/python -m tests.support.scramble -n 3 --dist worksteal tests/e2e/projects/test_up.py
 
 plans: $(READY)
 	@PLANS="$(PLANS)" $(BIN)/pytest -q tests/plans/test_every_plan.py

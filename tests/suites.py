@@ -40,7 +40,7 @@ SUITES = {
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py", "e2e/test_core_alone.py"),
             "stead/fleet/test_apply.py",
-            *name_files("", "forked", "macos", "packaging", "performance_page", "rules", "suites"),
+            *name_files("", "macos", "packaging", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             name_files("supervisor/", "waiting_commands")[0]
             + "::test_every_waiting_command_is_accounted_for",

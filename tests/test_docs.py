@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.report.page import loads, render_page
+from benchmarks.report.programs import PROGRAMS
+from benchmarks.report.run import PAGES, RESULTS_FILE
 from builder.plan.plan_toml import PLACES, read_plan
 from depot.routes import proxy_said
 from hart.checks.core.check_file import read_checks
@@ -237,3 +240,13 @@ def test_extras_in_the_manual_and_in_messages_match_pyproject() -> None:
     ]
     recommended = {name for text in source for name in re.findall(r"advise_extra\(.(\w+).\)", text)}
     assert recommended == declared
+
+
+@pytest.mark.parametrize(("path", "names"), PAGES.items(), ids=list(PAGES))
+def test_published_benchmark_results_match_the_stored_ones(path, names) -> None:
+    text = (PROJECT / path).read_text()
+    stored = loads((PROJECT / RESULTS_FILE).read_text())
+    assert set(names) <= PROGRAMS.keys()
+    assert render_page(text, stored, names) == text
+    assert all(result.command == PROGRAMS[name].command for name, result in stored.items())
+    assert all(result.title == PROGRAMS[name].title for name, result in stored.items())

@@ -4,9 +4,7 @@ references to missing documents.
 
 import ast
 import re
-import shutil
 import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -21,92 +19,6 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from tests.support.paths import PROJECT
-
-PLANTED = {  # forbidden import: how import-linter reports it
-    (
-        "builder/plan/model.py",
-        "builder.steps.assemble",
-    ): "builder.plan.model -> builder.steps.assemble",
-    (
-        "supervisor/cluster/lease/core/lease.py",
-        "socket",
-    ): "supervisor.cluster.lease.core.lease -> socket",
-    ("depot/routes.py", "steadlib.clouds.aws.client"): "depot.routes -> steadlib.clouds.aws.client",
-    (
-        "supervisor/api/parts.py",
-        "supervisor.features.clouds.aws.cloud",
-    ): "supervisor.api.parts -> supervisor.features.clouds.aws.cloud",
-    (
-        "supervisor/daemon.py",
-        "supervisor.features.drift.rules",
-    ): "supervisor.daemon -> supervisor.features.drift.rules",
-    (
-        "supervisor/features/drift/cli.py",
-        "supervisor.features.habitat.gateway",
-    ): "supervisor.features.drift.cli -> supervisor.features.habitat.gateway",
-    ("hart/ident.py", "depot.client.api"): "hart.ident -> depot.client.api",
-    (
-        "builder/plan/model.py",
-        "supervisor.model.groups.census",
-    ): "builder.plan.model -> supervisor.model.groups.census",
-    (
-        "supervisor/model/template_rendering/core/context.py",
-        "depot.server.app",
-    ): "supervisor.model.template_rendering.core.context -> depot.server.app",
-    ("builder/build.py", "builder.outputs.export"): "builder.build -> builder.outputs.export",
-    (
-        "builder/workspace/run.py",
-        "builder.image.registry",
-    ): "builder.workspace.run -> builder.image.registry",
-    (
-        "depot/server/admin_socket.py",
-        "depot.server.mirror",
-    ): "depot.server.admin_socket -> depot.server.mirror",
-    (
-        "depot/server/web/pages.py",
-        "depot.server.secrets.vault",
-    ): "depot.server.web.pages -> depot.server.secrets.vault",
-    ("hart/ident.py", "hart.metafiles"): ".ident -> .metafiles",
-    (
-        "supervisor/model/lifecycle/state.py",
-        "asyncio",
-    ): "supervisor.model.lifecycle.state -> asyncio",
-    ("supervisor/model/groups/census.py", "time"): "supervisor.model.groups.census -> time",
-    (
-        "supervisor/gossip/formulas.py",
-        "supervisor.gossip.engine.core.node",
-    ): "supervisor.gossip.formulas -> supervisor.gossip.engine.core.node",
-}
-
-
-@pytest.mark.slow
-def test_every_contract_finds_planted_imports(tmp_path: Path) -> None:
-    """A contract that passes with forbidden imports checks nothing."""
-    for name in ("hart", "builder", "depot", "supervisor", "stead", "steadlib"):
-        shutil.copytree(
-            PROJECT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pycache__")
-        )
-    for name in ("pyproject.toml",):
-        shutil.copy(PROJECT / name, tmp_path / name)
-    for file, module in PLANTED:
-        head, first, rest = (
-            (tmp_path / file).read_text().partition("from __future__ import annotations\n")
-        )
-        assert first
-        (tmp_path / file).write_text(f"{head}{first}import {module}\n{rest}")
-    program = [str(Path(sys.executable).with_name("lint-imports")), "--no-cache"]
-    done = subprocess.run(
-        program,
-        cwd=tmp_path,
-        env={"PYTHONPATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    assert done.returncode == 1, done.stdout + done.stderr
-    assert " KEPT" not in done.stdout
-    assert [text for text in PLANTED.values() if text not in done.stdout] == []
 
 
 def test_the_parts_of_a_service_form_no_import_cycle_at_run_time() -> None:

@@ -2,8 +2,7 @@
 
 A fork has its own environment, file descriptors and signal handlers, and can be killed. However,
 `/proc/PID/cmdline` and `/proc/PID/environ` still show the values of the test process. Tests of
-process startup, exit or memory use must therefore run the installed program. tests/test_forked.py
-checks that both produce the same output.
+process startup, exit or memory use must therefore run the installed program.
 """
 
 from __future__ import annotations

@@ -21,7 +21,6 @@ import pytest
 from steadlib.errors import ConflictError, FormatError, NotFoundError, ServiceError
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.scramble import unscramble
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 HOSTED_PROVIDER_DUMP = """\
@@ -114,7 +113,7 @@ def interrupt_upgrade(ann: Laptop) -> None:
     """Check that the old version still works after an upgrade is killed."""
     ann.commit("stead.toml", "version = 17", "version = 18")
     with ann.start("up", "--yes") as process:
-        assert any("creating a backup" in unscramble(line) for line in process.stdout)
+        assert any("creating a backup" in line for line in process.stdout)
         os.killpg(process.pid, signal.SIGKILL)
     ann.commit("stead.toml", "version = 18", "version = 17")
     ann.stead("up")

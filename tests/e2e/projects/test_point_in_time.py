@@ -31,7 +31,6 @@ from tests.support.lab.databases import (
 from tests.support.lab.deployments import DOMAIN
 from tests.support.lab.lab import ACCESS_KEYS, BACKUP_KEY, Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
-from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -125,7 +124,7 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab
         "an alert names the command",
         lambda: re.search(
             r"stead (restore( --host[ =][\w@.]+\w)+)",
-            unscramble("\n".join(message["text"] for message in messages)),
+            "\n".join(message["text"] for message in messages),
         ),
         within_s=300,
     )[1]

@@ -21,7 +21,6 @@ from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
 from tests.support.lab.notes import write_note
 from tests.support.projects.recovery_model import HOSTS, RecoveryModel, Step, generate_steps
-from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -43,7 +42,7 @@ class Replay:
         process = self.ann.start(*args)
         for line in process.stdout:
             print(line, end="", flush=True)
-            if interruption and KILL_MESSAGES[interruption] in unscramble(line):
+            if interruption and KILL_MESSAGES[interruption] in line:
                 time.sleep(0.02)  # After a commit, the command first saves stead.toml.
                 break
         else:

@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.scramble import unscramble
 
 DOMAIN = "greeter.test"
 # This line of stead.toml shortens the health-check period of a rollout.
@@ -54,7 +53,7 @@ def read_until(process: subprocess.Popen[str], text: str) -> None:
     assert process.stdout is not None
     lines = []
     for line in process.stdout:
-        if text in unscramble(line):
+        if text in line:
             return
         lines.append(line)
     raise AssertionError(f"no {text!r} in {''.join(lines)}")

@@ -24,7 +24,6 @@ from tests.support.aws.fake_aws import serving
 from tests.support.certificates.pebble import Pebble, pebble, programs
 from tests.support.lab.apt_mirror import build_mirror
 from tests.support.network_isolation import entered, loopback_only
-from tests.support.scramble import unscramble
 from tests.support.waiting import until
 
 # Add only packages that all common cloud images have. Hosts can install more from apt_mirror.py.
@@ -384,7 +383,7 @@ class Lab:
         command = f"{'' if host.startswith('root@') else 'sudo '}sh -c {shlex.quote(script)}"
         timeout_s = 120 if host.startswith("root@") else 5  # An emulated guest is slow.
         argv = [self.folder / "bin/ssh", f"-oConnectTimeout={timeout_s}", host, command]
-        result = subprocess.run(
+        return subprocess.run(
             argv,
             input=stdin,
             capture_output=True,
@@ -393,8 +392,6 @@ class Lab:
             check=False,
             timeout=300,
         )
-        result.stdout, result.stderr = unscramble(result.stdout), unscramble(result.stderr)
-        return result
 
     def get(self, host: str, domain: str, path: str = "/", *, secure: bool = True) -> str:
         """Request a page from a host, and return its body or curl's error message.

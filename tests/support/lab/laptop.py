@@ -19,7 +19,6 @@ from tests.support import forked
 from tests.support.lab.lab import Lab
 from tests.support.lab.server_builds import build_servers
 from tests.support.paths import PROJECT
-from tests.support.scramble import unscramble
 
 APPLICATIONS = PROJECT / "tests/stead/project/applications"
 
@@ -159,7 +158,6 @@ class Laptop:
             text=True,
             check=False,
         )
-        result.stdout, result.stderr = unscramble(result.stdout), unscramble(result.stderr)
         self.all_output += result.stderr + result.stdout
         print(f"$ stead {' '.join(args)}  # {time.monotonic() - started_at:.0f} s")
         print(result.stderr + result.stdout, flush=True)
@@ -182,7 +180,7 @@ class Laptop:
                     if not select.select([terminal], [], [], 0.1)[0]:
                         continue
                     try:
-                        output += unscramble(terminal.read(4096).decode(errors="replace"))
+                        output += terminal.read(4096).decode(errors="replace")
                     except OSError:  # The last process that wrote to the terminal has exited.
                         break
                     if re.search(r"(password |the secret |for confirmation).*: $", output):
