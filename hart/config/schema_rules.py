@@ -4,9 +4,11 @@ All violations are reported, in the order of the schema's keywords. A failed `an
 single violation that contains those of each alternative. A keyword applies only to values of its
 own type. 1 and 1.0 are equal and are both integers, but 1 and true are not equal.
 
-The implementation follows JSON Schema Core and Validation 2020-12, and the tests compare it with
-the jsonschema library. That library is not used because importing it would take longer than the
-rest of `stead plan check`.
+The jsonschema library does the validation, and is imported on first use. Its messages contain
+values, which may be secret, so its errors never leave this module. It cannot fetch a schema,
+because every `$ref` is looked up in a table. Four keywords are our own: `pattern` and `uniqueItems`
+to bound their cost, `format` so that it does not depend on which optional libraries are installed,
+and `multipleOf` because the library's overflows.
 """
 
 from __future__ import annotations
@@ -14,20 +16,25 @@ from __future__ import annotations
 import functools
 import ipaddress
 import json
-import operator
 import re
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from datetime import date, datetime
 from fractions import Fraction
+from itertools import groupby
+from operator import getitem
 from typing import Any, Final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
+
+lazy from jsonschema import Draft202012Validator, ValidationError, validators
 
 from hart.config.regex_cost import Pattern, safe_pattern
 
 Node = dict[str, Any]  # A schema or subschema.
 Where = tuple[str | int, ...]  # The keys and list indexes that lead to a value.
 
+# This replaces the subschema `false`, whose errors the library reports without a location.
+NEVER: Final[Node] = {"not": {}}
 # A name such as `db-1.example.org`: at most 253 characters, in labels of at most 63 characters
 # that neither start nor end with a hyphen.
 HOST_NAME = re.compile(
@@ -58,55 +65,116 @@ def violations(
 
     `places` maps JSON pointers to the schemas that a `$ref` can refer to.
     """
-    if schema is False:
+    if isinstance(schema, dict):
+        # The library would choose its unmodified validator for the draft that `$schema` names.
+        schema = {keyword: bound for keyword, bound in schema.items() if keyword != "$schema"}
+    validator = _create_validator_class()({"$defs": places}).evolve(schema=schema)
+    return _convert_errors(validator.iter_errors(value), value, path)
+
+
+def _convert_errors(
+    errors: Iterable[ValidationError], root_value: Any, root_path: Where
+) -> Iterator[Violation]:
+    """Convert errors whose paths are relative to `root_value`, which is at `root_path`."""
+
+    def locate(error: ValidationError) -> object:
+        return error.relative_path, id(error.schema), error.validator, error.instance
+
+    # The library has one error for each missing key, but none of them names its key.
+    for _, same_keyword_errors in groupby(errors, locate):
+        error = next(same_keyword_errors)
+        path = (*root_path, *error.relative_path)
+        value_at_path = functools.reduce(getitem, error.relative_path, root_value)
+        is_name = isinstance(value_at_path, dict) and isinstance(error.instance, str)
+        for violation in _convert_error(error, path):
+            yield replace(violation, is_name=is_name)
+
+
+def _convert_error(error: Any, path: Where) -> Iterator[Violation]:
+    keyword, bound = error.validator, error.validator_value
+    schema, value = error.schema, error.instance
+    if schema is False or schema is NEVER:
         yield Violation(path, "False schema", bound=False, value=value)
-    if not isinstance(schema, dict):
         return
-    for keyword, bound in schema.items():
-        if keyword in _VALUE_KEYWORDS:
-            kind, predicate = _VALUE_KEYWORDS[keyword]
-            if _is_kind(value, kind) and not predicate(value, bound):
-                yield Violation(path, keyword, bound, value, meant=schema.get("description", ""))
-        elif keyword in _NESTED_KEYWORDS:
-            kind, rule = _NESTED_KEYWORDS[keyword]
-            if _is_kind(value, kind):
-                yield from rule(schema, value, places, path)
+    match keyword:
+        case "required":
+            for key in bound:
+                if key not in value:
+                    yield Violation(path, keyword, bound, value, key=key)
+        case "dependentRequired":
+            for name, needed in bound.items():
+                missing = [key for key in needed if name in value and key not in value]
+                yield from (Violation(path, keyword, name, value, key=key) for key in missing)
+        case "additionalProperties":
+            declared = schema.get("properties", {})
+            undeclared = [key for key in value if key not in declared]
+            yield from (Violation(path, keyword, declared, value, key=key) for key in undeclared)
+        case "items":
+            yield Violation(path, keyword, len(schema.get("prefixItems", ())), value)
+        case "contains" | "minContains" | "maxContains":
+            yield Violation(path, "contains", schema["contains"], value)
+        case "anyOf" | "oneOf":
+            alternatives = groupby(error.context, lambda cause: cause.relative_schema_path[0])
+            forms = tuple(tuple(_convert_errors(causes, value, path)) for _, causes in alternatives)
+            yield Violation(path, keyword, bound, value, forms=forms)
+        case "not":
+            meant = bound.get("description", "") if isinstance(bound, dict) else ""
+            yield Violation(path, keyword, bound, value, meant=meant)
+        case _:
+            yield Violation(path, keyword, bound, value, meant=schema.get("description", ""))
 
 
-def _is_valid(schema: Node | bool, value: Any, schemas_by_pointer: Mapping[str, Node]) -> bool:
-    return next(violations(schema, value, schemas_by_pointer), None) is None
+@functools.cache
+def _create_validator_class() -> Any:
+    keywords = {
+        "$ref": _follow_reference,
+        "format": _check_format,
+        "multipleOf": _check_multiple,
+        "pattern": _check_pattern,
+        "uniqueItems": _check_uniqueness,
+    }
+    for keyword in ("anyOf", "oneOf", "prefixItems", "properties"):
+        keywords[keyword] = functools.partial(_check_subschemas, keyword)
+    return validators.extend(Draft202012Validator, keywords)  # type: ignore[no-untyped-call]
 
 
-def _is_kind(value: Any, kind: str) -> bool:
-    if kind == "number":
-        return isinstance(value, int | float) and not isinstance(value, bool)
-    if kind == "integer":
-        return _is_kind(value, "number") and (isinstance(value, int) or value.is_integer())
-    return isinstance(value, _KINDS[kind])
+# The following functions take the arguments of the library's keywords: the validator, the keyword's
+# value, the value to check, and the schema that has the keyword.
 
 
-_KINDS: Final = {
-    "any": object,
-    "string": str,
-    "boolean": bool,
-    "array": list,
-    "object": dict,
-    "null": type(None),
-}
+def _follow_reference(validator: Any, reference: str, value: Any, schema: Node) -> Any:
+    """Check a value against an entry of the `$defs` that `violations` has made of its `places`."""
+    key = pointer(reference).replace("~", "~0").replace("/", "~1")
+    check = Draft202012Validator.VALIDATORS["$ref"]
+    return check(validator, f"#/$defs/{quote(key)}", value, schema)
 
 
-def _has_type(value: Any, kinds: str | list[str]) -> bool:
-    if isinstance(kinds, str):
-        return _is_kind(value, kinds)
-    return any(_is_kind(value, kind) for kind in kinds)
+def _check_subschemas(keyword: str, validator: Any, bound: Any, value: Any, schema: Node) -> Any:
+    if isinstance(bound, dict):
+        bound = {key: NEVER if inner is False else inner for key, inner in bound.items()}
+    else:
+        bound = [NEVER if inner is False else inner for inner in bound]
+    return Draft202012Validator.VALIDATORS[keyword](validator, bound, value, schema)
 
 
-def _is_multiple(value: float, bound: float) -> bool:
-    try:
-        quotient = value / bound
-        return quotient == int(quotient)
-    except OverflowError:
-        return (Fraction(value) / Fraction(bound)).denominator == 1
+def _check_format(_validator: Any, name: str, value: Any, _schema: Node) -> Any:
+    if isinstance(value, str) and not _is_format(value, name):
+        yield ValidationError("has another format")
+
+
+def _check_multiple(validator: Any, bound: float, value: Any, _schema: Node) -> Any:
+    if validator.is_type(value, "number") and not _is_multiple(value, bound):
+        yield ValidationError("is not a multiple")
+
+
+def _check_pattern(_validator: Any, text: str, value: Any, _schema: Node) -> Any:
+    if isinstance(value, str) and not _matches(value, text):
+        yield ValidationError("does not match")
+
+
+def _check_uniqueness(_validator: Any, is_required: Any, value: Any, _schema: Node) -> Any:
+    if is_required and isinstance(value, list) and len(set(map(canonical, value))) < len(value):
+        yield ValidationError("has duplicates")
 
 
 def canonical(value: Any) -> str:
@@ -121,11 +189,12 @@ def canonical(value: Any) -> str:
     return json.dumps(value)
 
 
-def _is_one_of(value: Any, choices: list[Any]) -> bool:
-    if value not in choices:
-        return False
-    # Python considers 1 equal to True, so confirm the match for anything but a string.
-    return isinstance(value, str) or canonical(value) in map(canonical, choices)
+def _is_multiple(value: float, bound: float) -> bool:
+    try:
+        quotient = value / bound
+        return quotient == int(quotient)
+    except OverflowError:
+        return (Fraction(value) / Fraction(bound)).denominator == 1
 
 
 def _is_format(value: str, name: str) -> bool:
@@ -165,209 +234,8 @@ def _matches(value: str, text: str) -> bool:
     return len(value) <= pattern(text).longest and pattern(text).found_in(value)
 
 
-# Keywords that test the value directly, each with the type it applies to and a predicate.
-_VALUE_KEYWORDS: Final[dict[str, tuple[str, Callable[[Any, Any], bool]]]] = {
-    "type": ("any", _has_type),
-    "enum": ("any", _is_one_of),
-    "const": ("any", lambda value, bound: _is_one_of(value, [bound])),
-    "minimum": ("number", operator.ge),
-    "maximum": ("number", operator.le),
-    "exclusiveMinimum": ("number", operator.gt),
-    "exclusiveMaximum": ("number", operator.lt),
-    "multipleOf": ("number", _is_multiple),
-    "minLength": ("string", lambda value, bound: len(value) >= bound),
-    "maxLength": ("string", lambda value, bound: len(value) <= bound),
-    "pattern": ("string", _matches),
-    "format": ("string", _is_format),
-    "minItems": ("array", lambda value, bound: len(value) >= bound),
-    "maxItems": ("array", lambda value, bound: len(value) <= bound),
-    "uniqueItems": (
-        "array",
-        lambda value, bound: not bound or len(set(map(canonical, value))) == len(value),
-    ),
-    "minProperties": ("object", lambda value, bound: len(value) >= bound),
-    "maxProperties": ("object", lambda value, bound: len(value) <= bound),
-}
-
-
-def _check_ref(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    return violations(schemas_by_pointer[pointer(schema["$ref"])], value, schemas_by_pointer, path)
-
-
 def pointer(reference: str) -> str:
     """Return the JSON pointer of a `$ref`, decoding any percent escapes."""
     if "%" not in reference:
         return reference
     return unquote(reference)
-
-
-def _check_required(
-    schema: Node, value: Node, _schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    return (
-        Violation(path, "required", schema["required"], value, key=key)
-        for key in schema["required"]
-        if key not in value
-    )
-
-
-def _check_dependent_required(
-    schema: Node, value: Node, _schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for name, needed in schema["dependentRequired"].items():
-        if name in value:
-            yield from (
-                Violation(path, "dependentRequired", name, value, key=key)
-                for key in needed
-                if key not in value
-            )
-
-
-def _check_dependent_schemas(
-    schema: Node, value: Node, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for name, inner in schema["dependentSchemas"].items():
-        if name in value:
-            yield from violations(inner, value, schemas_by_pointer, path)
-
-
-def _check_properties(
-    schema: Node, value: Node, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for key, inner in schema["properties"].items():
-        if key in value:
-            yield from violations(inner, value[key], schemas_by_pointer, (*path, key))
-
-
-def _check_additional_properties(
-    schema: Node, value: Node, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    declared = schema.get("properties", {})
-    for key, inner in value.items():
-        if key in declared:
-            continue
-        if schema["additionalProperties"] is False:
-            yield Violation(path, "additionalProperties", declared, value, key=key)
-        else:
-            yield from violations(
-                schema["additionalProperties"], inner, schemas_by_pointer, (*path, key)
-            )
-
-
-def _check_property_names(
-    schema: Node, value: Node, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for key in value:
-        for violation in violations(schema["propertyNames"], key, schemas_by_pointer, path):
-            yield Violation(
-                path,
-                violation.keyword,
-                violation.bound,
-                key,
-                forms=violation.forms,
-                is_name=True,
-                meant=violation.meant,
-            )
-
-
-def _check_prefix_items(
-    schema: Node, value: list[Any], schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for index, (inner, entry) in enumerate(zip(schema["prefixItems"], value, strict=False)):
-        yield from violations(inner, entry, schemas_by_pointer, (*path, index))
-
-
-def _check_items(
-    schema: Node, value: list[Any], schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    prefix_length = len(schema.get("prefixItems", ()))
-    if schema["items"] is False:
-        if len(value) > prefix_length:
-            yield Violation(path, "items", prefix_length, value)
-        return
-    for index in range(prefix_length, len(value)):
-        yield from violations(schema["items"], value[index], schemas_by_pointer, (*path, index))
-
-
-def _check_contains(
-    schema: Node, value: list[Any], schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    match_count = sum(_is_valid(schema["contains"], entry, schemas_by_pointer) for entry in value)
-    if not schema.get("minContains", 1) <= match_count <= schema.get("maxContains", match_count):
-        yield Violation(path, "contains", schema["contains"], value)
-
-
-def _check_all_of(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    for inner in schema["allOf"]:
-        yield from violations(inner, value, schemas_by_pointer, path)
-
-
-def _check_any_of(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    alternatives = []
-    for inner in schema["anyOf"]:
-        alternatives.append(tuple(violations(inner, value, schemas_by_pointer, path)))
-        if not alternatives[-1]:
-            return
-    yield Violation(path, "anyOf", schema["anyOf"], value, forms=tuple(alternatives))
-
-
-def _check_one_of(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    alternatives = tuple(
-        tuple(violations(inner, value, schemas_by_pointer, path)) for inner in schema["oneOf"]
-    )
-    match_count = alternatives.count(())  # An alternative matches if it has no violations.
-    if match_count != 1:
-        yield Violation(
-            path, "oneOf", schema["oneOf"], value, forms=() if match_count else alternatives
-        )
-
-
-def _check_not(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    forbidden = schema["not"]
-    if _is_valid(forbidden, value, schemas_by_pointer):
-        yield Violation(
-            path,
-            "not",
-            forbidden,
-            value,
-            meant=forbidden.get("description", "") if isinstance(forbidden, dict) else "",
-        )
-
-
-def _check_if(
-    schema: Node, value: Any, schemas_by_pointer: Mapping[str, Node], path: Where
-) -> Iterator[Violation]:
-    branch = "then" if _is_valid(schema["if"], value, schemas_by_pointer) else "else"
-    return violations(schema.get(branch, True), value, schemas_by_pointer, path)
-
-
-# Keywords that contain subschemas or key names, each with the type it applies to and a validator.
-_NESTED_KEYWORDS: Final[
-    dict[str, tuple[str, Callable[[Node, Any, Mapping[str, Node], Where], Iterator[Violation]]]]
-] = {
-    "$ref": ("any", _check_ref),
-    "required": ("object", _check_required),
-    "dependentRequired": ("object", _check_dependent_required),
-    "dependentSchemas": ("object", _check_dependent_schemas),
-    "properties": ("object", _check_properties),
-    "additionalProperties": ("object", _check_additional_properties),
-    "propertyNames": ("object", _check_property_names),
-    "prefixItems": ("array", _check_prefix_items),
-    "items": ("array", _check_items),
-    "contains": ("array", _check_contains),
-    "allOf": ("any", _check_all_of),
-    "anyOf": ("any", _check_any_of),
-    "oneOf": ("any", _check_one_of),
-    "not": ("any", _check_not),
-    "if": ("any", _check_if),
-}

@@ -1,7 +1,10 @@
-"""Tests that compare Stead's JSON Schema validator with the `jsonschema` library."""
+"""Tests of the translation of the `jsonschema` library's errors, and of our own keywords."""
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -9,8 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jsonschema import Draft202012Validator, FormatChecker
 
-from hart.config.schema_document import KEYWORDS
-from hart.config.schema_rules import _NESTED_KEYWORDS, _VALUE_KEYWORDS, violations
+from hart.config.schema import Schema
+from hart.config.schema_document import DRAFT, KEYWORDS
+from hart.config.schema_rules import violations
 
 DEFINITIONS = {"#/$defs/port": {"type": "integer", "minimum": 1}, "#/$defs/a b": {"const": "a"}}
 KEYS = st.sampled_from(["a", "b", "c"])
@@ -68,7 +72,6 @@ def schemas(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
         **dict.fromkeys(("propertyNames", "contains", "not", "if", "then", "else"), inner),
         "$ref": st.sampled_from(["#/$defs/port", "#/$defs/a%20b"]),
     }
-    assert keywords.keys() >= _VALUE_KEYWORDS.keys() | _NESTED_KEYWORDS.keys()
     return st.lists(st.sampled_from(sorted(keywords)), max_size=4, unique=True).flatmap(
         lambda chosen: st.fixed_dictionaries({keyword: keywords[keyword] for keyword in chosen})
     )
@@ -141,7 +144,72 @@ def test_every_accepted_keyword_is_validated_or_is_an_annotation() -> None:
         "reload",
     }
     modifiers = {"then", "else", "minContains", "maxContains"}  # These modify `if` and `contains`.
-    assert (
-        KEYWORDS.keys()
-        == _VALUE_KEYWORDS.keys() | _NESTED_KEYWORDS.keys() | annotations | modifiers
+    assert KEYWORDS.keys() - annotations - modifiers <= Draft202012Validator.VALIDATORS.keys()
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "path"),
+    [
+        ({"properties": {"a": False}}, {"a": "x"}, ("a",)),
+        ({"prefixItems": [True, False]}, [1, 2], (1,)),
+    ],
+)
+def test_a_false_subschema_is_reported_at_its_value(schema: Any, value: Any, path: Any) -> None:
+    (violation,) = violations(schema, value, {})
+    assert (violation.path, violation.keyword, violation.is_name) == (path, "False schema", False)
+
+
+def test_a_keyword_is_reported_both_in_a_schema_and_in_its_reference() -> None:
+    schema = {"$ref": "#/$defs/port", "type": "array"}
+    bounds = [violation.bound for violation in violations(schema, None, DEFINITIONS)]
+    assert bounds == ["integer", "array"]
+
+
+def test_each_missing_or_undeclared_key_is_reported_once() -> None:
+    schema = {
+        "required": ["a", "b"],
+        "dependentRequired": {"x": ["c", "d"], "z": ["e"]},
+        "additionalProperties": False,
+    }
+    keys = [violation.key for violation in violations(schema, {"x": 1, "y": 2}, {})]
+    assert keys == ["a", "b", "c", "d", "x", "y"]
+
+
+@pytest.mark.parametrize("key", ["token", "propertyNames"])
+@pytest.mark.parametrize(
+    "rule",
+    [{"maxLength": 1}, {"allOf": [False]}, {"anyOf": [False, {"const": 1}]}, {"pattern": "^x"}],
+)
+def test_a_secret_is_not_taken_for_the_name_of_a_key(key: str, rule: Any) -> None:
+    """Messages show an invalid key, even in a secret table."""
+    document = {"secret": True, "properties": {key: rule, "other": False}}
+    problems = Schema.load(json.dumps(document), thing="schema").check(
+        {key: "hunter2", "other": "hunter2"}
     )
+    assert {problem.key for problem in problems} == {key, "other"}
+    assert "hunter2" not in repr(problems)
+
+
+@pytest.mark.parametrize("identifier", ["https://schemas.invalid/a.json", "urn:a", "http://["])
+def test_references_and_patterns_do_not_depend_on_the_id_or_the_draft(identifier: str) -> None:
+    """Only our own patterns refuse a trailing newline."""
+    document = {
+        "$schema": DRAFT,
+        "$id": identifier,
+        "$defs": {"a/b%": {"pattern": "^a$"}},
+        "properties": {"name": {"$ref": "#/$defs/a~1b%25"}},
+    }
+    schema = Schema.load(json.dumps(document), thing="schema")
+    assert schema.check({"name": "a"}) == []
+    assert [problem.key for problem in schema.check({"name": "a\n"})] == ["name"]
+
+
+def test_an_address_in_a_reference_is_only_a_key_of_the_table() -> None:
+    address = "https://schemas.invalid/port.json"
+    (violation,) = violations({"$ref": address}, "a", {address: {"type": "integer"}})
+    assert violation.keyword == "type"
+
+
+def test_the_library_is_not_imported_before_a_schema_is_checked() -> None:
+    code = "import sys, hart.config.layers; sys.exit('jsonschema' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
