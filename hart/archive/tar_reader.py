@@ -1,8 +1,8 @@
 """Read the strict subset of the tar format that packages use.
 
 The subset consists of ustar, GNU long names and a few pax keys (see POSIX.1-2017 pax and appendix D
-of the GNU tar manual). The `tarfile` module is not used because crafted archives can bypass its
-filters.
+of the GNU tar manual). The `tarfile` module is not used because it slows the installation of many
+small files (see docs/internals/decisions.md).
 
 The reader enforces these rules:
 - Members are regular files, directories, symbolic links or hard links.
