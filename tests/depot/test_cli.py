@@ -1,6 +1,6 @@
 """Tests for the output and exit codes of the `stead pkg` and `stead origin` commands.
 
-The commands run in-process against a simulated depot.
+The commands run in-process against a depot.
 """
 
 import json
@@ -51,7 +51,7 @@ class CommandResult:
 
 
 class Shell:
-    """A user's environment: a Stead root, a key cache and a simulated depot."""
+    """A user's environment: a Stead root, a key cache and a depot."""
 
     def __init__(
         self,
@@ -340,7 +340,7 @@ def test_binlink_replaces_symlinks_only_with_force_and_never_replaces_files(shel
 
 def test_upload_sends_keys_and_dependencies_before_the_package(shell: Shell) -> None:
     """A package must be installable as soon as it is visible."""
-    shell.simulator.channels |= {"acme": {"stable", "unstable"}, "base": {"stable", "unstable"}}
+    shell.simulator.add_origins("acme", "base")
     shell.make("base/libc")
     shell.make("acme/lib", needs=(BASE,))
     path = shell.make("acme/app", needs=(LIB, BASE))
@@ -351,8 +351,9 @@ def test_upload_sends_keys_and_dependencies_before_the_package(shell: Shell) -> 
         (str(LIB), True),
         (str(APP), True),
     ]
-    assert sorted(shell.simulator.keys) == [f"acme-{RELEASE}", f"base-{RELEASE}"]
-    assert shell.simulator.packages[str(APP)].channels == {"unstable", "stable"}
+    assert shell.simulator.read(lambda reader: reader.get_public_key("acme", RELEASE))
+    assert shell.simulator.read(lambda reader: reader.get_public_key("base", RELEASE))
+    assert set(shell.simulator.find(APP).channels) == {"unstable", "stable"}
     second_result = shell.stead("pkg", "upload", path)
     assert second_result.code == 0
     assert f"{APP}: already published" in second_result.err
@@ -363,7 +364,8 @@ def test_upload_in_an_unsupported_format_suggests_converting(shell: Shell) -> No
 
     If both formats exist locally, the supported one is uploaded.
     """
-    shell.simulator.channels |= {"acme": {"stable", "unstable"}}
+    shell.simulator.faults.is_habitat = True
+    shell.simulator.add_origins("acme")
     artifact = shell.make("acme/app")
     other = artifact.parent / "stead" / artifact.name
     make_package(other.parent, "acme/app", blocks=True)
@@ -382,24 +384,24 @@ def test_upload_in_an_unsupported_format_suggests_converting(shell: Shell) -> No
             "in Habitat's package format only, because this depot does not support Stead's format"
             in result.err
         )
-        assert shell.simulator.packages[str(APP)].channels == {"unstable", "stable"}
+        assert set(shell.simulator.find(APP).channels) == {"unstable", "stable"}
 
 
 def test_upload_finds_dependencies_in_the_artifact_cache(shell: Shell) -> None:
     """`pkg build` and `pkg install` leave artifacts in that cache."""
-    shell.simulator.channels |= {"acme": set(), "base": set()}
+    shell.simulator.add_origins("acme", "base")
     cache = shell.root / "cache/artifacts"
     cache.mkdir(parents=True)
     make_package(cache, "base/libc")
     assert shell.stead("pkg", "upload", shell.make("acme/app", needs=(BASE,))).code == 0
-    assert set(shell.simulator.packages) == {str(APP), str(BASE)}
+    assert shell.simulator.list_releases() == {str(APP), str(BASE)}
 
 
 def test_upload_with_a_missing_dependency_sends_nothing(shell: Shell) -> None:
-    shell.simulator.channels |= {"acme": set()}
+    shell.simulator.add_origins("acme")
     result = shell.stead("pkg", "upload", shell.make("acme/app", needs=(LIB,)))
     assert (result.code, str(LIB) in result.err) == (EXIT_NOT_FOUND, True)
-    assert shell.simulator.packages == {}
+    assert not shell.simulator.list_releases()
 
 
 def test_upload_of_different_content_for_a_release_is_a_conflict(shell: Shell) -> None:
@@ -420,10 +422,10 @@ def test_upload_without_a_valid_token_mentions_the_token_variable(
     shell: Shell, monkeypatch: pytest.MonkeyPatch, token: str
 ) -> None:
     monkeypatch.setenv("STEAD_TOKEN", token)
-    shell.simulator.channels |= {"acme": set()}
+    shell.simulator.add_origins("acme")
     result = shell.stead("pkg", "upload", shell.make("acme/app"))
     assert (result.code, "STEAD_TOKEN" in result.err) == (EXIT_DENIED, True)
-    assert shell.simulator.packages == {}
+    assert not shell.simulator.list_releases()
 
 
 def test_a_damaged_artifact_is_not_uploaded(shell: Shell) -> None:
@@ -503,7 +505,7 @@ def test_origin_create_key_upload_and_info(shell: Shell) -> None:
 
 
 def test_pubfile_accepts_only_a_public_key(shell: Shell) -> None:
-    shell.simulator.channels |= {"acme": set()}
+    shell.simulator.add_origins("acme")
     public, secret = shell.home / "a.pub", shell.home / "a.sig.key"
     public.write_text(key_of("acme").public.text())
     secret.write_text(key_of("acme").text())

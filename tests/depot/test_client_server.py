@@ -1,7 +1,6 @@
 """Integration tests of the depot client against a real depot process.
 
-They confirm the behavior that other client tests assume of the simulated depot. A package can be in
-Habitat's tar format, in Stead's block format (`blocks=True`), or in both.
+A package can be in Habitat's tar format, in Stead's block format (`blocks=True`), or in both.
 """
 
 import asyncio

@@ -228,7 +228,7 @@ def test_installing_a_large_package_takes_little_memory(
 ) -> None:
     """The package is as large as the memory limit, so every step must stream it."""
     digest, path = build_large_artifact(tmp_path, MEMORY_MAX)
-    simulator.add_file(path, APP)
+    simulator.add_bytes(path.read_bytes(), APP, ())
     root, report = tmp_path / "root", tmp_path / "peak"
     create_trusted_keys(root / "cache/keys", "acme")
     result = subprocess.run(

@@ -229,11 +229,13 @@ def test_yanked_package_is_reported(workshop, plan, capsys):
     """The build names the package only after the depot has withdrawn (yanked) it."""
     package = build_environment(workshop, plan)
     with Simulator() as depot:
-        record = depot.add(get_artifact(workshop, package))
-        for record.yanked in (None, "unsafe"):
-            capsys.readouterr()
-            workshop.build(plan, depot_url=depot.url)
-            assert (str(package.ident) in capsys.readouterr().err) == bool(record.yanked)
+        depot.add(get_artifact(workshop, package))
+        capsys.readouterr()
+        workshop.build(plan, depot_url=depot.url)
+        assert str(package.ident) not in capsys.readouterr().err
+        depot.yank(package.ident)
+        workshop.build(plan, depot_url=depot.url)
+        assert str(package.ident) in capsys.readouterr().err
 
 
 def test_build_tools_follow_the_version_of_the_runtime(mirror, workshop):

@@ -30,7 +30,7 @@ OLD, NEW = ident("acme/lib/1"), ident("acme/lib/2")
 
 
 class Machine:
-    """A build host that resolves acme/lib against a simulated depot."""
+    """A build host that resolves acme/lib against a depot."""
 
     def __init__(self, directory: Path, depot: Simulator) -> None:
         self.depot = depot
@@ -63,13 +63,13 @@ def test_a_newer_release_in_the_channel_replaces_the_installed_one(machine: Mach
     assert machine.resolve() == NEW
 
 
-@pytest.mark.parametrize(("channel", "yanked"), [("stable", "unsafe"), ("unstable", None)])
-def test_a_withdrawn_release_is_not_used(
-    machine: Machine, channel: str, yanked: str | None
-) -> None:
-    """The installed release was either yanked (with a reason) or is not in the stable channel."""
+@pytest.mark.parametrize(("channel", "is_yanked"), [("stable", True), ("unstable", False)])
+def test_a_withdrawn_release_is_not_used(machine: Machine, channel: str, is_yanked: bool) -> None:
+    """The installed release was either yanked or is not in the stable channel."""
     machine.install(NEW)
-    machine.depot.add(machine.files[NEW], channel).yanked = yanked
+    machine.depot.add(machine.files[NEW], channel)
+    if is_yanked:
+        machine.depot.yank(NEW)
     with pytest.raises(NotFoundError):
         machine.resolve()
     machine.depot.add(machine.files[OLD])
@@ -90,7 +90,7 @@ def test_local_build_is_used_for_an_empty_channel_until_it_is_yanked(machine: Ma
     stored = machine.depot.add(machine.files[NEW], "unstable")
     assert machine.resolve() == NEW
     assert machine.has_reported(NEW)
-    stored.yanked = "unsafe"
+    machine.depot.yank(stored.ident)
     with pytest.raises(NotFoundError):
         machine.resolve()
 

@@ -141,7 +141,7 @@ def test_package_list_is_read_from_a_text_or_toml_file(
     depot: Simulator, tmp_path: Path, name: str
 ) -> None:
     """Text files may have a BOM, CRLF and comments. The TOML format is Habitat's."""
-    depot.packages[str(BASE)].channels.add("next")
+    depot.promote(BASE, "next")
     (tmp_path / name).write_bytes(PACKAGE_LISTS[name].encode())
     # The download includes the two listed packages and the dependency acme/lib.
     assert len(run("--file", tmp_path / name, "--download-directory", tmp_path / "air")) == 3
@@ -183,7 +183,7 @@ def test_invalid_package_list_fails_before_any_request(
 def test_package_missing_from_the_channel_fails_unless_ignored(
     depot: Simulator, tmp_path: Path
 ) -> None:
-    depot.packages[str(APP)].channels = {"unstable"}
+    depot.demote(APP, "stable")
     with pytest.raises(NotFoundError) as caught:
         run("acme/app", "base/libc", "--download-directory", tmp_path / "air")
     # An error's `next` is the suggested next step.

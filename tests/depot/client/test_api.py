@@ -1,6 +1,6 @@
 """Tests for the depot client's queries and its validation of their results.
 
-A depot is a package server. These tests use a simulated one, which injects the failures in
+A depot is a package server. These tests use one behind a proxy, which injects the failures in
 `simulator.faults` and logs each request as (method, path, headers). A record is a release's JSON
 metadata, an origin is a publisher's namespace, and a channel is a named set of releases, such as
 `stable`. An error's `thing` is its subject.
@@ -60,7 +60,7 @@ async def test_record_for_a_different_package_is_rejected(
 
 @pytest.mark.asyncio
 async def test_response_for_a_different_origin_is_rejected(simulator: Simulator) -> None:
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     simulator.faults.body = b'{"name": "evil", "owner_account": "eve"}'
     async with ClientFactory(simulator).client() as depot:
         with raises_error("trust", thing="origin acme"):
@@ -72,8 +72,7 @@ async def test_response_for_a_different_origin_is_rejected(simulator: Simulator)
 
 @pytest.mark.asyncio
 async def test_search_reads_every_page(simulator: Simulator) -> None:
-    for number in range(120):
-        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), needs=())
+    simulator.add_records(*(ident(f"acme/tool{number:03}/1.0") for number in range(120)))
     async with ClientFactory(simulator).client() as depot:
         assert len(await depot.search("tool")) == 120
         # A page has 50 rows.
@@ -96,8 +95,7 @@ async def test_invalid_search_term_is_rejected_before_any_request(
 
 @pytest.mark.asyncio
 async def test_pagination_that_does_not_advance_is_an_error(simulator: Simulator) -> None:
-    for number in range(120):
-        simulator.add_bytes(b"x", ident(f"acme/tool{number:03}/1.0"), needs=())
+    simulator.add_records(*(ident(f"acme/tool{number:03}/1.0") for number in range(120)))
     simulator.faults.circular_pages = True
     async with ClientFactory(simulator).client() as depot:
         with raises_error("format", thing="search for 'tool'"):

@@ -1,6 +1,6 @@
 """Tests for how the depot client downloads, resumes and verifies a package file.
 
-A depot is a package server. These tests use a simulated one, which injects the failures in
+A depot is a package server. These tests use one behind a proxy, which injects the failures in
 `simulator.faults` and logs each request as (method, path, headers). An ident is a release's full
 name, and a record is its JSON metadata. A `.part` file holds an incomplete download.
 """
@@ -25,7 +25,13 @@ from steadlib.errors import (
     StorageError,
     UnavailableError,
 )
-from tests.support.depot.client_factory import APP, FAST_SETTINGS, ClientFactory, build_artifact
+from tests.support.depot.client_factory import (
+    APP,
+    FAST_SETTINGS,
+    IMPATIENT_SETTINGS,
+    ClientFactory,
+    build_artifact,
+)
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import TARGET, Simulator
 from tests.support.errors import raises_error
@@ -171,7 +177,7 @@ async def test_corrupt_part_file_is_discarded(
     simulator: Simulator, tmp_path: Path, part_content: bytes, no_range: bool
 ) -> None:
     stored = simulator.add(build_artifact(tmp_path / "made"))
-    simulator.faults.no_range = no_range
+    simulator.faults.no_range = simulator.faults.is_habitat = no_range
     cache_dir = tmp_path / "cache"
     cache_dir.mkdir()
     (cache_dir / f".{APP.archive_name(TARGET)}.part").write_bytes(part_content)
@@ -186,7 +192,7 @@ async def test_download_restarts_if_the_depot_does_not_support_ranges(
 ) -> None:
     """Habitat's Builder supports neither Range nor Content-Length."""
     stored = simulator.add(build_artifact(tmp_path / "made"))
-    simulator.faults.no_range = True
+    simulator.faults.no_range = simulator.faults.is_habitat = True
     simulator.faults.cut_at, simulator.faults.cut_times = 60, 1
     async with ClientFactory(simulator).client() as depot:
         assert (await fetch(depot, tmp_path / "cache")).read_bytes() == stored.data
@@ -248,7 +254,7 @@ async def test_endless_download_stops_at_the_size_limit_and_is_deleted(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     simulator.add(build_artifact(tmp_path / "made"))
-    simulator.faults.endless = True
+    simulator.faults.endless = simulator.faults.is_habitat = True
     pace = ClientSettings(
         read_s=1, backoff=FAST_SETTINGS.backoff, download_limits=DownloadLimits(size=1_000_000)
     )
@@ -286,6 +292,7 @@ async def test_content_length_over_the_limit_is_rejected(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     simulator.add(build_artifact(tmp_path / "made"))
+    simulator.faults.is_habitat = True
     async with ClientFactory(simulator).client(
         pace=ClientSettings(download_limits=DownloadLimits(size=10))
     ) as depot:
@@ -334,7 +341,7 @@ async def test_download_below_the_minimum_rate_is_aborted(
 ) -> None:
     simulator.add(build_artifact(tmp_path / "made"))
     simulator.faults.trickle = True
-    async with ClientFactory(simulator).client() as depot:
+    async with ClientFactory(simulator).client(pace=IMPATIENT_SETTINGS) as depot:
         with raises_error("unavailable", reason="too_slow"):
             await fetch(depot, tmp_path / "cache")
 
@@ -350,7 +357,7 @@ async def test_download_times_out_if_the_headers_never_complete(
     simulator.faults.endless_headers = head
     async with (
         asyncio.timeout(20),
-        ClientFactory(simulator).client(pace=replace(FAST_SETTINGS, request_s=0.3)) as depot,
+        ClientFactory(simulator).client(pace=replace(IMPATIENT_SETTINGS, request_s=0.3)) as depot,
     ):
         with raises_error("unavailable", silent=True):
             await fetch(depot, tmp_path / "cache")

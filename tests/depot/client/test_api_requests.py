@@ -1,6 +1,6 @@
 """Tests for what all requests of the depot client share: retries, tokens, URLs and proxies.
 
-A depot is a package server. These tests use a simulated one, which injects the failures in
+A depot is a package server. These tests use one behind a proxy, which injects the failures in
 `simulator.faults` and logs each request as (method, path, headers). Most tests request an origin,
 which is a publisher's namespace. An error's `thing` is its subject, and its `next` is the suggested
 next step.
@@ -26,7 +26,7 @@ from steadlib.errors import (
     UnavailableError,
     UsageError,
 )
-from tests.support.depot.client_factory import APP, FAST_SETTINGS, ClientFactory
+from tests.support.depot.client_factory import APP, FAST_SETTINGS, IMPATIENT_SETTINGS, ClientFactory
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import TARGET, Simulator
 from tests.support.errors import raises_error
@@ -82,7 +82,7 @@ async def test_permanent_error_status_raises_the_matching_exception_without_retr
 
 @pytest.mark.asyncio
 async def test_server_errors_are_retried(simulator: Simulator) -> None:
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     simulator.faults.statuses = [503, 500]
     factory = ClientFactory(simulator)
     async with factory.client() as depot:
@@ -106,7 +106,7 @@ async def test_persistent_503_raises_unavailable_error_after_all_attempts(
 @pytest.mark.asyncio
 async def test_unresponsive_depot_times_out(simulator: Simulator) -> None:
     simulator.faults.hang_times = 9
-    async with ClientFactory(simulator).client() as depot:
+    async with ClientFactory(simulator).client(pace=IMPATIENT_SETTINGS) as depot:
         with pytest.raises(UnavailableError, match=r"the request to .* timed out"):
             await depot.origin("acme")
 
@@ -157,7 +157,7 @@ async def test_a_redirect_is_not_followed(simulator: Simulator) -> None:
 @pytest.mark.asyncio
 async def test_compressed_response_is_rejected(simulator: Simulator) -> None:
     """The response could be a decompression bomb."""
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     simulator.faults.encoding = "gzip"
     async with ClientFactory(simulator).client() as depot:
         with raises_error("format", reason="compressed"):
@@ -166,7 +166,7 @@ async def test_compressed_response_is_rejected(simulator: Simulator) -> None:
 
 @pytest.mark.asyncio
 async def test_oversized_json_response_is_rejected(simulator: Simulator) -> None:
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     simulator.faults.body = b" " * (5 * 1024 * 1024)
     async with ClientFactory(simulator).client() as depot:
         with pytest.raises(LimitError):
@@ -245,7 +245,7 @@ async def test_generic_proxy_variables_are_ignored(
     """A proxy that was configured for another program must not see the token."""
     for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
         monkeypatch.setenv(name, "http://127.0.0.1:1")
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     async with ClientFactory(simulator).client() as depot:
         assert (await depot.origin("acme")).name == "acme"
 

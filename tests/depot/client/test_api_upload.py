@@ -1,6 +1,6 @@
 """Tests for how the depot client uploads packages and public signing keys.
 
-A depot is a package server. These tests use a simulated one, which injects the failures in
+A depot is a package server. These tests use one behind a proxy, which injects the failures in
 `simulator.faults` and logs each request as (method, path, headers). To promote a release is to add
 it to a channel, which is a named set of releases.
 """
@@ -17,7 +17,12 @@ from depot.client.requests import ClientSettings, DepotRequest
 from depot.client.transport import Transport
 from hart.keys.cache import KeyName
 from steadlib.errors import LimitError, UnavailableError, UsageError
-from tests.support.depot.client_factory import APP, ClientFactory, build_artifact
+from tests.support.depot.client_factory import (
+    APP,
+    IMPATIENT_SETTINGS,
+    ClientFactory,
+    build_artifact,
+)
 from tests.support.depot.install_host import simulator
 from tests.support.depot.simulator import RELEASE, TARGET, Simulator, key_of
 from tests.support.errors import raises_error
@@ -34,6 +39,7 @@ async def test_an_upload_is_streamed_with_its_length_and_promoted(
 ) -> None:
     """The client creates the missing channel and reports progress up to the full size."""
     path = build_artifact(tmp_path)
+    simulator.add_key(key_of("acme"))
     progress_calls: list[tuple[int, int | None]] = []
     async with ClientFactory(simulator).client() as depot:
         result = await depot.upload(
@@ -44,7 +50,7 @@ async def test_an_upload_is_streamed_with_its_length_and_promoted(
         assert result.new
         names = {channel.name for channel in await depot.channels(APP, TARGET)}
     assert names == {"unstable", "next"}
-    assert simulator.packages[str(APP)].data == path.read_bytes()
+    assert simulator.read_file(APP) == path.read_bytes()
     size = path.stat().st_size
     assert progress_calls[-1] == (size, size)
     upload_headers = next(
@@ -58,6 +64,7 @@ async def test_an_upload_is_streamed_with_its_length_and_promoted(
 @pytest.mark.asyncio
 async def test_upload_is_idempotent(simulator: Simulator, tmp_path: Path) -> None:
     path = build_artifact(tmp_path)
+    simulator.add_key(key_of("acme"))
     async with ClientFactory(simulator).client() as depot:
         assert (await depot.upload(path)).new
         assert not (await depot.upload(path)).new
@@ -78,17 +85,18 @@ async def test_upload_restarts_from_the_beginning_after_503(
     simulator: Simulator, tmp_path: Path
 ) -> None:
     path = build_artifact(tmp_path)
+    simulator.add_key(key_of("acme"))
     simulator.faults.statuses = [503]
     async with ClientFactory(simulator).client() as depot:
         assert (await depot.upload(path)).new
-    assert simulator.packages[str(APP)].data == path.read_bytes()
+    assert simulator.read_file(APP) == path.read_bytes()
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
 async def test_upload_without_a_response_times_out(simulator: Simulator, tmp_path: Path) -> None:
     simulator.faults.hang_times = 9
-    async with ClientFactory(simulator).client() as depot:
+    async with ClientFactory(simulator).client(pace=IMPATIENT_SETTINGS) as depot:
         with pytest.raises(UnavailableError):
             await depot.upload(
                 build_artifact(tmp_path, files={"big": random.Random(3).randbytes(3_000_000)})
@@ -147,7 +155,7 @@ async def test_upload_rejected_midway_leaks_no_socket(tmp_path: Path) -> None:
 async def test_public_key_round_trip(simulator: Simulator) -> None:
     """Uploading a key twice is allowed, but a different key with the same name is a conflict."""
     key = key_of("acme")
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     async with ClientFactory(simulator).client() as depot:
         # The result says whether the key was new to the depot.
         assert await depot.upload_public_key(key.public.text())

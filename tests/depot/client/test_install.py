@@ -1,4 +1,4 @@
-"""Tests for installing a package and its transitive dependencies from a simulated depot.
+"""Tests for installing a package and its transitive dependencies from a depot.
 
 They cover release selection, installation order, signature checks and the artifact cache.
 `publish_app` publishes three packages: APP and its dependencies LIB and BASE. A report's `new`
@@ -6,6 +6,7 @@ lists the newly installed releases, and an error's `next` is the suggested next 
 """
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -351,11 +352,12 @@ async def test_flipped_bit_is_detected_even_if_the_checksum_matches(host: Host, 
     good = make_package(host.build_dir, "acme/app").read_bytes()
     data = bytearray(good)
     data[index] ^= 1
-    host.simulator.add_bytes(bytes(data), APP, (), "stable")
+    host.simulator.add_bytes(good, APP, (), "stable")
+    host.simulator.substitute(bytes(data))
     with pytest.raises((TrustError, FormatError)):
         await host.install("acme/app", trust_depot_keys=True)
     assert host.installed == set()
-    host.simulator.add_bytes(good, APP, (), "stable")
+    host.simulator.substitute(good)
     assert (await host.install("acme/app")).new == [APP]
 
 
@@ -506,6 +508,7 @@ async def test_unreachable_depot_leaves_installed_packages_unchanged(host: Host)
     await host.install("acme/app")
     # No attempt gets a response.
     host.simulator.faults.hang_times = 9
+    host.settings = replace(FAST_SETTINGS, read_s=0.3)
     with pytest.raises(UnavailableError):
         await host.install("acme/app")
     assert host.installed == {str(BASE), str(LIB), str(APP)}

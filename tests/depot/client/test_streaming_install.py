@@ -100,8 +100,8 @@ async def test_corrupt_package_is_downloaded_once_and_leaks_no_files_or_threads(
 ) -> None:
     """The depot's checksum matches the corrupt bytes, so only the signature check fails."""
     host = Host(tmp_path, simulator, "acme")
-    host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)})
-    simulator.faults.flip_bit = simulator.faults.matching_checksum = True
+    data = host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)}).read_bytes()
+    simulator.substitute(data[:-1] + bytes([data[-1] ^ 1]))
     with pytest.raises(TrustError, match="corrupt or was tampered with"):
         await host.install("acme/app")
     assert len(simulator.find_requests("/download")) == 1

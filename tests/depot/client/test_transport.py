@@ -16,22 +16,18 @@ import pytest
 import pytest_asyncio
 
 from depot.client.api import Depot
-from depot.client.requests import ClientSettings
-from depot.client.retry import Backoff
 from depot.server import tokens
 from hart.ident import Ident
 from steadlib.errors import DeniedError, FormatError, LimitError, SteadError, UnavailableError
 from steadlib.recovery import Recovery, classify_error
 from tests.support.depot.artifacts import artifact
+from tests.support.depot.client_factory import FAST_SETTINGS, IMPATIENT_SETTINGS
 from tests.support.depot.running_depot import running_depot
 from tests.support.depot.simulator import TARGET, Simulator, make_package
 from tests.support.errors import raises_error
 from tests.support.forward_proxy import forward_proxy
 
 pytestmark = pytest.mark.asyncio
-FAST_SETTINGS = ClientSettings(
-    connect_s=2, read_s=0.3, request_s=2, upload_s=0.5, backoff=Backoff(tries=3, connect_tries=2)
-)
 APP = Ident.parse("acme/app")
 
 
@@ -99,7 +95,7 @@ async def test_temporary_dns_failure_is_retried_but_an_unknown_host_is_not(
 @pytest.mark.parametrize("status", [429, 503])
 async def test_retry_after_is_honored_with_jitter(simulator: Simulator, status: int) -> None:
     """Without jitter, all hosts that received the same header would retry at once."""
-    simulator.channels["acme"] = set()
+    simulator.add_origins("acme")
     simulator.faults.statuses, simulator.faults.headers = [status], {"Retry-After": "20"}
     factory = ClientFactory()
     async with factory.client(simulator.url) as depot:
@@ -115,7 +111,7 @@ async def test_non_idempotent_request_is_retried_if_retry_after_is_set(
     simulator.faults.statuses, simulator.faults.headers = [503], {"Retry-After": "1"}
     async with ClientFactory().client(simulator.url) as depot:
         await depot.create_origin("acme")
-    assert "acme" in simulator.channels
+    assert simulator.read(lambda reader: reader.get_origin("acme"))
 
 
 @pytest.mark.slow
@@ -124,8 +120,8 @@ async def test_first_byte_of_a_download_may_take_longer_than_the_read_timeout(
 ) -> None:
     """Habitat's Builder may fetch gigabytes from its storage before it responds."""
     stored = simulator.add(make_package(tmp_path, "acme/app/1.0"))
-    simulator.faults.download_delay_s = 2 * FAST_SETTINGS.read_s
-    async with ClientFactory().client(simulator.url) as depot:
+    simulator.faults.download_delay_s = 2 * IMPATIENT_SETTINGS.read_s
+    async with ClientFactory().client(simulator.url, pace=IMPATIENT_SETTINGS) as depot:
         path = await depot.download(stored.ident, target=TARGET, into=tmp_path / "cache")
     assert path.read_bytes() == stored.data
     assert len(simulator.find_requests("/download")) == 1
@@ -139,7 +135,7 @@ async def test_a_download_that_never_begins_is_tried_twice(
     stored = simulator.add(make_package(tmp_path, "acme/app/1.0"))
     simulator.faults.download_delay_s = 60
     async with ClientFactory().client(
-        simulator.url, pace=replace(FAST_SETTINGS, request_s=0.2)
+        simulator.url, pace=replace(IMPATIENT_SETTINGS, request_s=0.2)
     ) as depot:
         # The timeout for the first byte is 2.5 times `request_s`.
         with pytest.raises(UnavailableError, match=r"did not respond within 0.5 s"):

@@ -1,4 +1,4 @@
-"""Create real depot clients with short timeouts, for tests against the simulated depot."""
+"""Create real depot clients with few retries, for tests against the depot in simulator.py."""
 
 import random
 from pathlib import Path
@@ -9,12 +9,14 @@ from depot.client.requests import ClientSettings
 from depot.client.retry import Backoff
 from tests.support.depot.simulator import Simulator, ident, make_package
 
-FAST_SETTINGS = ClientSettings(
+FAST_SETTINGS = ClientSettings(backoff=Backoff(tries=3, connect_tries=2))
+# A busy machine can exceed these limits, so use them only where a test waits for a timeout.
+IMPATIENT_SETTINGS = ClientSettings(
     connect_s=2,
     read_s=0.3,
     request_s=2,
     upload_s=0.5,
-    backoff=Backoff(tries=3, connect_tries=2),
+    backoff=FAST_SETTINGS.backoff,
     download_limits=DownloadLimits(window_s=0.05, rate_min=1000),
 )
 APP = ident("acme/app/1.0")

@@ -24,9 +24,7 @@ from tests.support.depot.simulator import (
 )
 
 APP, LIB, BASE = ident("acme/app"), ident("acme/lib"), ident("base/libc")
-FAST_SETTINGS = ClientSettings(
-    connect_s=2, read_s=0.3, request_s=2, backoff=Backoff(tries=2, connect_tries=1, first_s=0.001)
-)
+FAST_SETTINGS = ClientSettings(backoff=Backoff(tries=2, connect_tries=1, first_s=0.001))
 
 
 @pytest_asyncio.fixture
@@ -43,6 +41,7 @@ class Host:
         self.tree = InstalledTree(Root(directory / "root"))
         self.keys = create_trusted_keys(directory / "root/cache/keys", *trusted)
         self.simulator = simulator
+        self.settings = FAST_SETTINGS
         self.events: list[Event] = []
 
     def publish(self, name: str, *channels: str, **options: Any) -> Path:
@@ -68,11 +67,11 @@ class Host:
         common = {"channel": channel, "target": TARGET, "progress": self.events.append, **options}
         if offline:
             return await install(None, self.tree, self.keys, name, **common)
-        async with Depot(self.simulator.url, pace=FAST_SETTINGS) as depot:
+        async with Depot(self.simulator.url, pace=self.settings) as depot:
             return await install(depot, self.tree, self.keys, name, **common)
 
     async def install_file(self, path: Path, **options: Any) -> InstallReport:
-        async with Depot(self.simulator.url, pace=FAST_SETTINGS) as depot:
+        async with Depot(self.simulator.url, pace=self.settings) as depot:
             return await install_file(
                 depot,
                 self.tree,

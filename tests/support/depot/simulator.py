@@ -1,33 +1,45 @@
-"""An in-memory depot with fault injection, and a package builder, for testing the depot client.
+"""A real depot behind a proxy that injects faults, and a package builder, for testing its clients.
 
-The simulator shares only the route definitions (`depot/routes.py`) with the real server and client.
-Tests inject failures by setting fields of `Simulator.faults`.
+Tests inject failures by setting fields of `Simulator.faults`. They add contents directly to the
+depot's store, which therefore can also hold packages that no upload would get past.
 """
 
 import asyncio
 import hashlib
 import json
-import mmap
-import re
+import tempfile
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
+from unittest.mock import patch
 
 from aiohttp import web
+from multidict import CIMultiDict
+from yarl import URL
 
 from depot import routes
+from depot.client.artifacts import open_artifact, read_key_name
+from depot.server.database.catalog import Package
+from depot.server.database.sqlite_reader import SqliteReader
+from depot.server.database.sqlite_writer import SqliteWriter
+from depot.server.lifecycle.notices import Notice, store_notice
 from hart.archive.pack import pack_blocks
-from hart.artifact import sign_blocks, sign_payload
+from hart.artifact import BLOCK_FORMAT, FORMAT, sign_blocks, sign_payload
 from hart.ident import Ident
-from hart.keys.cache import KeyCache, KeyName, SecretSigningKey, generate_signing_pair
+from hart.keys.cache import KeyCache, SecretSigningKey, generate_signing_pair
 from hart.metafiles import Metadata, render
 from hart.target import host_target
 from steadlib.limits import COPY_CHUNK_SIZE
+from tests.support.depot.catalog import make_metadata
+from tests.support.depot.running_depot import running_depot
 from tests.support.packages.uncompressed import pack_stored
 from tests.support.waiting import DEADLINE_S
 
+OWNER = "ada"  # The account that owns every origin.
+CONNECTION_HEADERS = ("Connection", "Content-Length", "Expect", "Transfer-Encoding")
 TARGET = str(host_target())
 RELEASE = "20260101000000"
 
@@ -112,8 +124,7 @@ class Faults:
     cut_at: int | None = None  # Abort a download after this many bytes.
     cut_times: int = 0
     flip_bit: bool = False  # Flip one bit in downloads.
-    # Compute the record's checksum from the corrupted bytes instead of the original ones.
-    matching_checksum: bool = False
+    checksum: str | None = None  # Report this checksum in records.
     download_body: bytes | None = None  # Send these bytes instead of any package.
     download_delay_s: float = 0.0  # Delay the start of downloads.
     endless: bool = False  # Send an endless download without Content-Length.
@@ -122,6 +133,8 @@ class Faults:
     endless_headers: bytes | None = None
     file_name: str | None = None
     size: int | None = None  # Report this size in records.
+    # Behave like Habitat's Builder: omit the size from records, and refuse Stead's package format.
+    is_habitat: bool = False
     no_range: bool = False  # Ignore Range and omit Content-Length, like Habitat's Builder.
     wrong_range: bool = False  # Report a wrong offset in Content-Range.
     encoding: str | None = None
@@ -135,62 +148,135 @@ class Faults:
     lost: set[str] = field(default_factory=set)
 
 
-@dataclass
+@dataclass(frozen=True)
 class StoredPackage:
-    data: bytes | mmap.mmap
+    data: bytes
     ident: Ident
-    needs: tuple[Ident, ...]
-    channels: set[str]
-    yanked: str | None = None  # The reason, if the release is yanked.
 
     @property
     def checksum(self) -> str:
-        return hashlib.blake2b(self.data, digest_size=32).hexdigest()
+        return compute_checksum(self.data)
+
+
+def compute_checksum(data: bytes) -> str:
+    return hashlib.blake2b(data, digest_size=32).hexdigest()
+
+
+def ensure_origin(writer: SqliteWriter, origin: str) -> int:
+    """Create an origin unless it exists, and return the ID of its owner."""
+    owner_id = writer.ensure_account(OWNER).id
+    if writer.reader.get_origin(origin) is None:
+        writer.add_origin(origin, owner_id)
+    return owner_id
+
+
+def copy_headers(headers: Any) -> CIMultiDict[str]:
+    copied = CIMultiDict(headers)
+    for name in CONNECTION_HEADERS:
+        copied.popall(name, None)
+    return copied
 
 
 class Simulator:
-    """A fake depot server. Use `async with`, or `with` to run it in a thread."""
+    """The depot and its proxy, which run in a thread. Use `with` or `async with`."""
 
     def __init__(self) -> None:
         self.faults = Faults()
-        self.packages: dict[str, StoredPackage] = {}
-        self.channels: dict[str, set[str]] = {}
-        self.keys: dict[str, str] = {}
         self.requests: list[tuple[str, str, dict[str, str]]] = []
-        self.token: str | None = None  # If set, all requests except GET require this token.
+        # If set, only requests with this token act as OWNER. By default, all do.
+        self.token: str | None = None
         self.url = ""
-        self._runner: web.AppRunner | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
-        self._stopping = asyncio.Event()
 
     # --- Contents
 
     def add(self, artifact: Path, *channels: str) -> StoredPackage:
-        """Add an artifact directly, bypassing the upload API."""
-        from depot.client.artifacts import open_artifact, read_key_name
-
+        """Add an artifact to `unstable` and to `channels`, which default to `stable`."""
         name = read_key_name(artifact)
         meta = open_artifact(artifact, None, key_of(name.name, name.revision).public, None).metadata
         return self.add_bytes(artifact.read_bytes(), meta.ident, meta.tdeps, *channels)
 
     def add_bytes(
-        self, data: bytes | mmap.mmap, release: Ident, needs: tuple[Ident, ...], *channels: str
+        self, data: bytes, release: Ident, needs: tuple[Ident, ...], *channels: str
     ) -> StoredPackage:
-        self.channels.setdefault(release.origin, {"stable", "unstable"}).update(channels)
-        stored = StoredPackage(data, release, needs, {"unstable", *(channels or ("stable",))})
-        self.packages[str(release)] = stored
+        stored, blobs = StoredPackage(data, release), self._depot.store.blobs
+        staged = blobs.stage()
+        try:
+            staged.write(data)
+            blobs.store_staged(staged)
+        finally:
+            staged.discard()
+        deps = tuple(map(str, needs))
+        metadata = make_metadata(
+            str(release), TARGET, checksum=stored.checksum, size=len(data), deps=deps, tdeps=deps
+        )
+        format_ = BLOCK_FORMAT if data.startswith(BLOCK_FORMAT.encode()) else FORMAT
+        self._write(
+            lambda writer: writer.add_package(
+                metadata, ensure_origin(writer, release.origin), format_
+            )
+        )
+        for channel in channels or ("stable",):
+            self.promote(release, channel)
         return stored
 
-    def add_file(self, artifact: Path, release: Ident, *channels: str) -> StoredPackage:
-        """Add a large artifact, using mmap to avoid reading it into memory."""
-        with artifact.open("rb") as file:
-            data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        return self.add_bytes(data, release, (), *channels)
+    def add_records(self, *releases: Ident) -> None:
+        """Add releases without files, in one transaction."""
+
+        def change(writer: SqliteWriter) -> None:
+            for release in releases:
+                owner_id = ensure_origin(writer, release.origin)
+                writer.add_package(make_metadata(str(release), TARGET), owner_id)
+
+        self._write(change)
+
+    def add_origins(self, *origins: str) -> None:
+        self._write(lambda writer: [ensure_origin(writer, origin) for origin in origins])
 
     def add_key(self, key: SecretSigningKey) -> None:
-        self.channels.setdefault(key.key.name, {"stable", "unstable"})
-        self.keys[str(key.key)] = key.public.text()
+        self.add_origins(key.key.name)
+        self._write(
+            lambda writer: writer.add_key(key.key.name, key.key.revision, key.public.text())
+        )
+
+    def promote(self, release: Ident, name: str) -> None:
+        def change(writer: SqliteWriter) -> None:
+            channel = writer.reader.get_channel(release.origin, name) or writer.add_channel(
+                release.origin, name, ensure_origin(writer, release.origin)
+            )
+            writer.promote(channel, writer.reader.get_package(release, TARGET))
+
+        self._write(change)
+
+    def demote(self, release: Ident, name: str) -> None:
+        package = self.find(release)
+        self._write(
+            lambda writer: writer.demote(writer.require_channel(release.origin, name), package)
+        )
+
+    def yank(self, release: Ident) -> None:
+        self._write(lambda writer: store_notice(writer, release, Notice("unsafe", None)))
+
+    def substitute(self, data: bytes) -> None:
+        """Serve other bytes in place of every package, and report their checksum in its record."""
+        self.faults.download_body = data
+        self.faults.checksum = compute_checksum(data)
+
+    def read[T](self, query: Callable[[SqliteReader], T]) -> T:
+        return self._run(self._depot.store.read(query))
+
+    def find(self, release: Ident) -> Package | None:
+        return self.read(lambda reader: reader.get_package(release, TARGET))
+
+    def list_releases(self) -> set[str]:
+        rows = self.read(lambda reader: reader.fetch_all("SELECT ident FROM packages"))
+        return {row["ident"] for row in rows}
+
+    def read_file(self, release: Ident) -> bytes:
+        with self._depot.store.blobs.open(self.find(release).artifact.checksum) as blob:
+            return blob.read()
+
+    def _write(self, change: Callable[[SqliteWriter], object]) -> None:
+        self._run(self._depot.store.write(change, by=OWNER))
 
     def find_requests(self, part: str) -> list[str]:
         """Return "METHOD path" for each received request whose path contains `part`."""
@@ -202,156 +288,147 @@ class Simulator:
 
     # --- Lifecycle
 
-    async def __aenter__(self) -> Self:
-        app = web.Application(client_max_size=2**40)
-        app.router.add_route("*", "/{tail:.*}", self._serve)
-        self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.05)
-        await self._runner.setup()
-        site = web.TCPSite(self._runner, "127.0.0.1", 0)
-        await site.start()
-        self.url = f"http://127.0.0.1:{self._runner.addresses[0][1]}"
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self._stopping.set()
-        assert self._runner is not None
-        await self._runner.cleanup()
-
     def __enter__(self) -> Self:
-        ready = threading.Event()
-
-        async def serve_until_stopped() -> None:
-            self._loop = asyncio.get_running_loop()
-            self._stopping = asyncio.Event()
-            async with self:
-                ready.set()
-                await self._stopping.wait()
-
-        self._thread = threading.Thread(target=lambda: asyncio.run(serve_until_stopped()))
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()
-        assert ready.wait(DEADLINE_S)
+        self._started = threading.Event()
+        self._stopping = asyncio.Event()
+        self._serving = asyncio.run_coroutine_threadsafe(self._serve_until_stopped(), self._loop)
+        self._serving.add_done_callback(lambda _: self._started.set())
+        assert self._started.wait(DEADLINE_S)
+        if self._serving.done():  # The start has failed, and this raises its error.
+            self.__exit__()
         return self
 
     def __exit__(self, *_: object) -> None:
-        assert self._loop is not None
-        assert self._thread is not None
         self._loop.call_soon_threadsafe(self._stopping.set)
-        self._thread.join(DEADLINE_S)
-        assert not self._thread.is_alive()
+        try:
+            self._serving.result(DEADLINE_S)
+            self._run(self._loop.shutdown_default_executor())
+        finally:
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join(DEADLINE_S)
+            self._loop.close()
 
-    # --- Request handlers
+    async def __aenter__(self) -> Self:
+        return self.__enter__()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.__exit__()
+
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(DEADLINE_S)
+
+    async def _serve_until_stopped(self) -> None:
+        async with AsyncExitStack() as stack:
+            # The depot's log would end up in the output that tests attribute to the client.
+            stack.enter_context(patch("depot.server.log.write_line", lambda _: None))
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="depot-"))
+            self._depot = await stack.enter_async_context(running_depot(Path(directory)))
+            self._owner_token = await self._depot.token(OWNER)
+            app = web.Application(client_max_size=2**40)
+            app.router.add_route("*", "/{tail:.*}", self._serve)
+            runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.05)
+            await runner.setup()
+            stack.push_async_callback(runner.cleanup)
+            await web.TCPSite(runner, "127.0.0.1", 0).start()
+            self.url = f"http://127.0.0.1:{runner.addresses[0][1]}"
+            self._started.set()
+            await self._stopping.wait()
+
+    # --- The proxy
 
     async def _serve(self, request: web.Request) -> web.StreamResponse:
-        path = request.raw_path.partition("?")[0]
         self.requests.append((request.method, request.raw_path, dict(request.headers)))
         faults = self.faults
         if faults.hang_times:
             faults.hang_times -= 1
             await self._stopping.wait()
+            return web.Response(status=503)
+        body = await request.read()
         if faults.statuses:
-            await request.read()
             return web.Response(status=faults.statuses.pop(0), body=b"", headers=faults.headers)
         if faults.location is not None:
             return web.Response(status=302, headers={"Location": faults.location})
-        for route, handler in HANDLERS:
-            pattern = re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", routes.DEFAULT_PREFIX + route.pattern)
-            match = re.fullmatch(pattern, path)
-            if match is not None and route.method == request.method:
-                if (
-                    self.token is not None
-                    and route.method != "GET"
-                    and request.headers.get("Authorization") != f"Bearer {self.token}"
-                ):
-                    return web.Response(status=401, body=b"")
-                return await handler(self, request, match.groupdict())
-        return web.Response(status=404, body=b"")
+        if faults.is_habitat and body.startswith(BLOCK_FORMAT.encode()):
+            return web.Response(status=422, body=b"ds:up:0")
+        if faults.key_text is not None and "/keys/" in request.path:
+            return web.Response(text=faults.key_text)
+        if request.path.endswith("/download"):
+            return await self._serve_download(request)
+        status, headers, data = await self._forward(request, body)
+        if data and status < 300 and headers["Content-Type"].startswith("application/json"):
+            data = faults.body or json.dumps(self._distort(json.loads(data))).encode()
+            if faults.encoding:
+                headers["Content-Encoding"] = faults.encoding
+        return web.Response(status=status, headers=headers, body=data)
 
-    def _json(self, value: Any, status: int = 200) -> web.Response:
-        headers = {"Content-Encoding": self.faults.encoding} if self.faults.encoding else {}
-        body = json.dumps(value).encode() if self.faults.body is None else self.faults.body
-        return web.Response(
-            status=status, body=body, content_type="application/json", headers=headers
-        )
+    async def _forward(
+        self, request: web.Request, body: bytes = b""
+    ) -> tuple[int, CIMultiDict[str], bytes]:
+        """Return the status, the headers and the body of the real depot's response."""
+        headers = copy_headers(request.headers)
+        if self.token is None or headers.get("Authorization") == f"Bearer {self.token}":
+            headers["Authorization"] = f"Bearer {self._owner_token}"
+        if self.faults.no_range:
+            headers.pop("Range", None)
+        url = URL(self._depot.url + request.raw_path, encoded=True)
+        if self.faults.checksum is not None:
+            url = url.without_query_params("checksum")
+        if self.faults.circular_pages:
+            url = url.update_query(range=0)
+        async with self._depot.session.request(
+            request.method, url, headers=headers, data=body or None, allow_redirects=False
+        ) as response:
+            return response.status, copy_headers(response.headers), await response.read()
 
-    def _build_record(self, stored: StoredPackage) -> dict[str, Any]:
-        reported_ident = (
-            stored.ident
-            if self.faults.reported_ident is None
-            else Ident.parse(self.faults.reported_ident)
-        )
-        checksum = stored.checksum
-        if self.faults.matching_checksum:
-            checksum = hashlib.blake2b(self._get_download_bytes(stored), digest_size=32).hexdigest()
-        return {
-            "ident": _ident_to_json(reported_ident),
-            "target": TARGET,
-            "checksum": checksum,
-            "deps": [_ident_to_json(dependency) for dependency in stored.needs],
-            "tdeps": [_ident_to_json(dependency) for dependency in stored.needs],
-            "channels": sorted(stored.channels),
-            "manifest": "",
-            "config": "",
-            "exposes": [],
-            "yanked": stored.yanked,
-        } | ({} if self.faults.size is None else {"size": self.faults.size})
+    def _distort(self, document: Any) -> Any:
+        """Apply the faults of records to a JSON document, if it is one."""
+        faults = self.faults
+        if not (isinstance(document, dict) and "tdeps" in document):
+            return document
+        if faults.is_habitat:
+            del document["size"]
+        if faults.size is not None:
+            document["size"] = faults.size
+        if faults.checksum is not None:
+            document["checksum"] = faults.checksum
+        if faults.reported_ident is not None:
+            names = ("origin", "name", "version", "release")
+            document["ident"] = dict(zip(names, faults.reported_ident.split("/"), strict=True))
+        return document
 
-    def _get_download_bytes(self, stored: StoredPackage) -> bytes:
-        if self.faults.download_body is not None:
-            return self.faults.download_body
-        return (
-            stored.data[:-1] + bytes([stored.data[-1] ^ 1]) if self.faults.flip_bit else stored.data
-        )
-
-    async def latest(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        requested = Ident(
-            parts["origin"], parts["name"], parts.get("version"), parts.get("release")
-        )
-        candidates = [
-            package
-            for package in self.packages.values()
-            if package.ident.satisfies(requested)
-            and parts["channel"] in package.channels
-            and (requested.is_full or package.yanked is None)
-        ]
-        if not candidates or request.query.get("target") != TARGET:
+    async def _serve_download(self, request: web.Request) -> web.StreamResponse:
+        faults = self.faults
+        if any(f"/{release}/" in request.path for release in faults.lost):
             return web.Response(status=404, body=b"")
-        return self._json(
-            self._build_record(max(candidates, key=lambda package: str(package.ident)))
-        )
-
-    async def download(self, request: web.Request, parts: dict[str, str]) -> web.StreamResponse:
-        stored = self.packages.get(
-            "/".join(parts[name] for name in ("origin", "name", "version", "release"))
-        )
-        if stored is None or str(stored.ident) in self.faults.lost:
-            return web.Response(status=404, body=b"")
-        faults, data, start = self.faults, self._get_download_bytes(stored), 0
         if faults.store is not None and routes.REDIRECT.items() <= request.query.items():
             return web.Response(status=307, headers={"Location": faults.store})
         await asyncio.sleep(faults.download_delay_s)
-        range_header = request.headers.get("Range", "")
-        is_partial = (
-            bool(range_header)
-            and not faults.no_range
-            and request.headers.get("If-Range") == routes.etag(stored.checksum)
-        )
-        if is_partial:
-            start = int(range_header.removeprefix("bytes=").removesuffix("-"))
-            if start >= len(data):
-                return web.Response(status=416, body=b"")
         if faults.endless_headers is not None:
             return await self._send_endless_headers(request, faults.endless_headers)
-        response = web.StreamResponse(status=206 if is_partial else 200)
-        response.headers[routes.X_FILENAME] = faults.file_name or stored.ident.archive_name(TARGET)
-        if is_partial:
-            first = start + 1 if faults.wrong_range else start
-            response.headers["Content-Range"] = f"bytes {first}-{len(data) - 1}/{len(data)}"
-        if not faults.no_range and not faults.endless:
-            response.content_length = len(data) - start
+        status, headers, data = await self._forward(request)
+        if status >= 300:
+            return web.Response(status=status, headers=headers, body=data)
+        if faults.download_body is not None:
+            data = faults.download_body
+        if faults.flip_bit:
+            data = data[:-1] + bytes([data[-1] ^ 1])
+        if faults.file_name:
+            headers[routes.X_FILENAME] = faults.file_name
+        if faults.wrong_range and status == 206:
+            first, _, rest = headers["Content-Range"].removeprefix("bytes ").partition("-")
+            headers["Content-Range"] = f"bytes {int(first) + 1}-{rest}"
         if faults.encoding:
-            response.headers["Content-Encoding"] = faults.encoding
-        await response.prepare(request)
-        return await self._send_body(request, response, data[start:])
+            headers["Content-Encoding"] = faults.encoding
+        response = web.StreamResponse(status=status, headers=headers)
+        if not faults.no_range and not faults.endless:
+            response.content_length = len(data)
+        with suppress(ConnectionError):
+            await response.prepare(request)
+            await self._send_body(request, response, data)
+        return response
 
     async def _send_endless_headers(self, request: web.Request, chunk: bytes) -> web.StreamResponse:
         transport = request.transport
@@ -365,183 +442,24 @@ class Simulator:
 
     async def _send_body(
         self, request: web.Request, response: web.StreamResponse, data: bytes
-    ) -> web.StreamResponse:
+    ) -> None:
         faults = self.faults
-        assert request.transport is not None
-        try:
-            if faults.endless:
-                while not self._stopping.is_set():
-                    await response.write(bytes(65536))
-            elif faults.trickle:
-                for offset in range(len(data)):
-                    await response.write(data[offset : offset + 1])
-                    await asyncio.sleep(0.01)
-            elif faults.cut_at is not None and faults.cut_times:
-                faults.cut_times -= 1
-                await response.write(data[: faults.cut_at])
-                request.transport.close()
-            else:
-                for offset in range(0, len(data), COPY_CHUNK_SIZE):
-                    await response.write(data[offset : offset + COPY_CHUNK_SIZE])
-                await response.write_eof()
-        except ConnectionError:
-            pass
-        return response
-
-    async def upload(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        release = Ident(**parts)
-        data = await request.read()
-        stored = self.packages.get(str(release))
-        if stored is not None:
-            return web.Response(status=409, body=b"", headers={routes.X_CHECKSUM: stored.checksum})
-        if hashlib.blake2b(data, digest_size=32).hexdigest() != request.query["checksum"]:
-            return web.Response(status=422, body=b"ds:up:3")
-        if data.startswith(b"HART-2"):  # Habitat's Builder rejects Stead's format.
-            return web.Response(status=422, body=b"ds:up:0")
-        self.add_bytes(data, release, (), "unstable")
-        return web.Response(status=201, body=b"")
-
-    async def package_channels(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        stored = self.packages.get(str(Ident(**parts)))
-        names = [] if stored is None else sorted(stored.channels, reverse=True)
-        return self._json(
-            [
-                {
-                    "name": name,
-                    "created_at": "2026-01-01T00:00:00.000000",
-                    "promoted_at": "2026-01-02T00:00:00.000000",
-                }
-                for name in names
-            ]
-        )
-
-    async def channel_list(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._json(
-            [{"name": name} for name in sorted(self.channels.get(parts["origin"], set()))]
-        )
-
-    async def channel_create(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        names = self.channels.setdefault(parts["origin"], {"stable", "unstable"})
-        if parts["channel"] in names:
-            return web.Response(status=409, body=b"")
-        names.add(parts["channel"])
-        return web.Response(status=201, body=b"")
-
-    async def promote(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._update_channel(parts, add=True)
-
-    async def demote(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._update_channel(parts, add=False)
-
-    def _update_channel(self, parts: dict[str, str], *, add: bool) -> web.Response:
-        channel = parts.pop("channel")
-        stored = self.packages.get(str(Ident(**parts)))
-        if not add and channel == "unstable":
-            return web.Response(status=403, body=b"")
-        if stored is None or channel not in self.channels.get(parts["origin"], set()):
-            return web.Response(status=404, body=b"")
-        if not add and channel not in stored.channels:
-            return web.Response(status=400, body=b"")
-        (stored.channels.add if add else stored.channels.remove)(channel)
-        return web.Response(status=200, body=b"")
-
-    async def search(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._list_packages(request, lambda family: parts["query"] in str(family))
-
-    async def list_origin(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        return self._list_packages(request, lambda family: family.origin == parts["origin"])
-
-    def _list_packages(
-        self, request: web.Request, matches: Callable[[Ident], bool]
-    ) -> web.Response:
-        families = sorted(
-            {
-                str(package.ident.family)
-                for package in self.packages.values()
-                if matches(package.ident.family)
-            }
-        )
-        start = 0 if self.faults.circular_pages else int(request.query["range"])
-        rows = [_ident_to_json(Ident.parse(text)) for text in families[start : start + routes.PAGE]]
-        body = routes.page(rows, start=start, total=len(families))
-        return self._json(body, routes.page_status(body))
-
-    async def origin_create(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        name = (await request.json())["name"]
-        if name in self.channels:
-            return web.Response(status=409, body=b"")
-        self.channels[name] = {"stable", "unstable"}
-        return self._json(
-            {"name": name, "owner_id": "1", "default_package_visibility": "public"}, 201
-        )
-
-    async def origin_show(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        if parts["origin"] not in self.channels:
-            return web.Response(status=404, body=b"")
-        return self._json(
-            {
-                "name": parts["origin"],
-                "owner_id": "1",
-                "owner_account": "ada",
-                "default_package_visibility": "public",
-            }
-        )
-
-    async def key_list(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        names = sorted((KeyName.parse(text) for text in self.keys), key=str, reverse=True)
-        return self._json(
-            [
-                {"origin": key.name, "revision": key.revision, "location": ""}
-                for key in names
-                if key.name == parts["origin"]
-            ]
-        )
-
-    async def key_upload(self, request: web.Request, parts: dict[str, str]) -> web.Response:
-        if parts["origin"] not in self.channels:
-            return web.Response(status=404, body=b"")
-        name = f"{parts['origin']}-{parts['revision']}"
-        if name in self.keys:
-            return web.Response(status=409, body=b"")
-        self.keys[name] = await request.text()
-        return web.Response(status=201, body=b"")
-
-    async def key_download(self, _request: web.Request, parts: dict[str, str]) -> web.Response:
-        text = self.keys.get(f"{parts['origin']}-{parts['revision']}")
-        if self.faults.key_text is not None:
-            text = self.faults.key_text
-        return web.Response(status=404, body=b"") if text is None else web.Response(text=text)
-
-
-def _ident_to_json(release: Ident) -> dict[str, str | None]:
-    return {
-        "origin": release.origin,
-        "name": release.name,
-        "version": release.version,
-        "release": release.release,
-    }
-
-
-Handler = Callable[[Simulator, web.Request, dict[str, str]], Awaitable[web.StreamResponse]]
-HANDLERS: tuple[tuple[routes.Route, Handler], ...] = (
-    (routes.ORIGIN_CREATE, Simulator.origin_create),
-    (routes.ORIGIN_SHOW, Simulator.origin_show),
-    (routes.KEY_LIST, Simulator.key_list),
-    (routes.KEY_UPLOAD, Simulator.key_upload),
-    (routes.KEY_DOWNLOAD, Simulator.key_download),
-    (routes.SEARCH, Simulator.search),
-    (routes.LIST_ORIGIN, Simulator.list_origin),
-    (routes.UPLOAD, Simulator.upload),
-    (routes.DOWNLOAD, Simulator.download),
-    (routes.PACKAGE_CHANNELS, Simulator.package_channels),
-    (routes.CHANNEL_LIST, Simulator.channel_list),
-    (routes.CHANNEL_CREATE, Simulator.channel_create),
-    (routes.CHANNEL_LATEST, Simulator.latest),
-    (routes.CHANNEL_LATEST_OF_VERSION, Simulator.latest),
-    (routes.CHANNEL_PACKAGE, Simulator.latest),
-    (routes.PROMOTE, Simulator.promote),
-    (routes.DEMOTE, Simulator.demote),
-)
+        if faults.endless:
+            while not self._stopping.is_set():
+                await response.write(bytes(65536))
+        elif faults.trickle:
+            for offset in range(len(data)):
+                await response.write(data[offset : offset + 1])
+                await asyncio.sleep(0.01)
+        elif faults.cut_at is not None and faults.cut_times:
+            faults.cut_times -= 1
+            await response.write(data[: faults.cut_at])
+            assert request.transport is not None
+            request.transport.close()
+        else:
+            for offset in range(0, len(data), COPY_CHUNK_SIZE):
+                await response.write(data[offset : offset + COPY_CHUNK_SIZE])
+            await response.write_eof()
 
 
 def create_trusted_keys(directory: Path, *origins: str) -> KeyCache:

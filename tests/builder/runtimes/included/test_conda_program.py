@@ -86,7 +86,7 @@ def test_an_installed_runtime_is_reused_until_it_is_yanked(workshop) -> None:
         first = build()
         stored = depot.add(next(workshop.root.artifacts.glob("acme-node-*.hart")))
         assert build() == first
-        stored.yanked = "unsafe"
+        depot.yank(stored.ident)
         assert build() != first
 
 

@@ -73,7 +73,7 @@ def test_the_files_of_a_failed_download_stay_only_for_a_retry(
     host: Depots, depot: Simulator
 ) -> None:
     # The application downloads, but its dependency is missing.
-    del depot.packages[str(LIB)]
+    depot.faults.lost = {str(LIB)}
     with pytest.raises(SteadError):
         download(host)
     host.downloads.delete_orphaned_archives(keep=host.settle_downloads(in_use=[]))
