@@ -126,7 +126,7 @@ def _convert_error(error: Any, path: Where) -> Iterator[Violation]:
 
 @functools.cache
 def _create_validator_class() -> Any:
-    keywords = {
+    keywords: dict[str, Callable[..., Any]] = {
         "$ref": _follow_reference,
         "format": _check_format,
         "multipleOf": _check_multiple,
