@@ -102,6 +102,7 @@ async def test_corrupt_package_is_downloaded_once_and_leaks_no_files_or_threads(
     host = Host(tmp_path, simulator, "acme")
     data = host.publish("acme/app", blocks=blocks, files={"data": bytes(5_000_000)}).read_bytes()
     simulator.substitute(data[:-1] + bytes([data[-1] ^ 1]))
+    simulator.faults.is_habitat = True  # Without a size, the header is not fetched separately.
     with pytest.raises(TrustError, match="corrupt or was tampered with"):
         await host.install("acme/app")
     assert len(simulator.find_requests("/download")) == 1

@@ -186,6 +186,7 @@ class Simulator:
         # If set, only requests with this token act as OWNER. By default, all do.
         self.token: str | None = None
         self.url = ""
+        self._real_checksum = ""  # The checksum that `faults.checksum` has last replaced.
 
     # --- Contents
 
@@ -375,7 +376,7 @@ class Simulator:
             headers.pop("Range", None)
         url = URL(self._depot.url + request.raw_path, encoded=True)
         if self.faults.checksum is not None:
-            url = url.without_query_params("checksum")
+            url = URL(str(url).replace(self.faults.checksum, self._real_checksum), encoded=True)
         if self.faults.circular_pages:
             url = url.update_query(range=0)
         async with self._depot.session.request(
@@ -393,6 +394,7 @@ class Simulator:
         if faults.size is not None:
             document["size"] = faults.size
         if faults.checksum is not None:
+            self._real_checksum = document["checksum"]
             document["checksum"] = faults.checksum
         if faults.reported_ident is not None:
             names = ("origin", "name", "version", "release")
