@@ -2,7 +2,3 @@
 
 This package imports no other component of Stead except the shared library.
 """
-
-from steadlib.compat import former_paths
-
-former_paths.install()

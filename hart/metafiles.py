@@ -26,7 +26,6 @@ from hart.closure import environment, merge_tdeps, runtime_environment, runtime_
 from hart.ident import Ident
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, NotFoundError
 from steadlib.files import get_mode, translate_os_errors
 from steadlib.limits import METAFILE_MAX, METAFILES_MAX
@@ -47,8 +46,6 @@ __all__ = [  # noqa: RUF022
     "runtime_path",
     "transitive",
 ]
-# Re-export the names of hart.file_list, which is imported on first use.
-__getattr__ = make_forwarding_getattr("hart.file_list")
 
 # These tables map metafile names to Metadata attributes, grouped by the format of the value.
 # IDENTS has one ident per line, PATHS a colon-separated list, VALUES `key=value` lines, and LISTS

@@ -28,7 +28,6 @@ from hart.metafiles import Metadata
 from hart.root import DEFAULT_ROOT
 from hart.runtime.probes import PROBES
 from hart.toml import dumps, loads
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import BuildError
 from steadlib.files import translate_os_errors
 from steadlib.text import decode_text
@@ -303,10 +302,6 @@ def build_probe_table(probe: Probe) -> dict[str, object]:
     }
     stored_target = PROBES[probe.kind].value(probe.target)  # The URL, port or command to probe.
     return {probe.kind.value: stored_target, **numbers}
-
-
-# Forward imports of names that have moved from this module to builder.plan.hooks.
-__getattr__ = make_forwarding_getattr("builder.plan.hooks")
 
 
 # The MANIFEST metafile describes the package in Markdown. Its sections, fields and placeholders

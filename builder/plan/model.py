@@ -19,7 +19,6 @@ from builder.plan.conda_dependency import CondaDependency
 from builder.plan.source import FolderSource, LockSource, Source
 from hart.ident import Ident
 from hart.runtime.probes import ProbeKind
-from steadlib.compat.former_paths import make_forwarding_getattr
 
 # Part of the build cache key. Increase it whenever the same plan would produce a different result.
 BUILDER_FORMAT = 4
@@ -33,9 +32,6 @@ SIGNALS = (
 TEMPLATE = re.compile(r"\{\{[^}]*\b(?:pkg|cfg|svc|sys|bind)\.")
 # Matches the variables by which steps refer to the installation prefix.
 OWN_PREFIX = re.compile(r"\$(?:(?:prefix|PREFIX|pkg_prefix)\b|\{(?:prefix|PREFIX|pkg_prefix)\})")
-
-# Forward imports of names that have moved from this module to builder.plan.source.
-__getattr__ = make_forwarding_getattr("builder.plan.source")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

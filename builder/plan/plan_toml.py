@@ -32,7 +32,6 @@ from hart.ident import NAME, ORIGIN, VERSION
 from hart.runtime.host_paths import HOST_PATH_KEYS
 from hart.runtime.resource_limits import LIMITS, LOG_SETTINGS
 from hart.toml import loads
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, PlanError
 from steadlib.limits import PLAN_MAX
 
@@ -126,9 +125,6 @@ PLACES = {
         }.items()
     },
 }
-
-# Forward imports of names that have moved from this module to builder.plan.service.
-__getattr__ = make_forwarding_getattr("builder.plan.service")
 
 
 def read_plan(text: str, *, thing: str) -> Plan:

@@ -26,15 +26,11 @@ from hart.runtime.probes import (
     get_allowed_kinds,
 )
 from hart.runtime.resource_limits import LIMITS, LOG_SETTINGS, normalize_amount, parse_amount
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError
 from steadlib.limits import DRAIN_MAX_S, DRAIN_TIMEOUT_S, FIRST_LISTEN_FD, LISTEN_MAX
 
 ACCOUNT = re.compile(r"[a-z_][a-z0-9_-]{0,31}\$?")
 DAY_S = 86_400  # Longer durations are assumed to be typos.
-
-# Forward imports of names that have moved from this module to builder.plan.source_table.
-__getattr__ = make_forwarding_getattr("builder.plan.source_table")
 
 
 def read_service(reader: TableReader) -> Service:

@@ -49,12 +49,8 @@ from hart.installed.c_library import get_host_glibc, require_glibc
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.keys.cache import KeyCache
 from hart.version import ident_key
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import InputError, NotFoundError, TrustError
 from steadlib.files import translate_os_errors
-
-# Keep the names that moved to artifacts.py importable from this module.
-__getattr__ = make_forwarding_getattr("depot.client.artifacts")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -31,11 +31,7 @@ from depot.client.signed_channels.seen_states import ChannelStateStore, StateKey
 from hart.ident import Ident
 from hart.keys.format import KeyName, PublicSigningKey
 from steadlib.cli.console import warn
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import NotFoundError, TrustError
-
-# Keep the names that moved to signer.py importable from this module.
-__getattr__ = make_forwarding_getattr("depot.client.signed_channels.signer")
 
 # How long a waiting host pauses before polling again. A promotion and its signature are separate
 # requests, so the signed state can lag behind.

@@ -44,7 +44,6 @@ from hart.runtime.resource_limits import Containment, build_containment
 from hart.runtime.view import View
 from hart.template.engine import compile_template
 from hart.toml import loads
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import ConfigError, FormatError, InputError, ServiceError
 from steadlib.fields import Fields
 from steadlib.files import read_optional
@@ -88,8 +87,6 @@ from supervisor.model.template_rendering.secrets import (
     make_redactor,
 )
 from supervisor.model.template_rendering.templates import Templates, load_templates
-
-__getattr__ = make_forwarding_getattr("supervisor.model.template_rendering.rendering")
 
 CLOCK_STEP_S: Final = 0.01  # The amount by which file timestamps may lag behind the clock.
 
