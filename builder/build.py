@@ -494,7 +494,7 @@ def with_included(plan: Plan, options: Options, target: Target, reporter: Report
         return plan
 
     # These modules load the download clients, which most plans do not need.
-    from builder.compat import pip
+    from builder.runtimes.included import pip
     from builder.runtimes.included.provide import provide_included_package
 
     def build_included_plan(folder: Path, options: Options) -> Ident:

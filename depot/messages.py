@@ -78,7 +78,7 @@ class ReportedHost(Struct):
 
 class HostedService(Struct, frozen=True, order=True):
     ring: str
-    group: str  # Older supervisors leave this empty.
+    group: str  # This is empty if the stored report names only the release's hosts.
     host: str
     package: str
     reporting: bool  # If false, the release is only the last known one.

@@ -540,6 +540,12 @@ def user_agent(version: str, target: str, kernel: str) -> str:
     return f"stead/{version} ({target}; {kernel})"
 
 
+def version_of_user_agent(agent: str) -> str:
+    """Return the version in a Stead client's User-Agent, or "" for any other client."""
+    name, _, version = agent.partition(" ")[0].partition("/")
+    return version if name == "stead" else ""
+
+
 def target_of_user_agent(agent: str) -> str | None:
     """Extract the target from a User-Agent of the form `name/version (target; kernel)`.
 

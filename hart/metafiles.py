@@ -30,18 +30,16 @@ from steadlib.errors import FormatError, LimitError, NotFoundError
 from steadlib.files import get_mode, translate_os_errors
 from steadlib.limits import METAFILE_MAX, METAFILES_MAX
 
-__all__ = [  # noqa: RUF022
+__all__ = [
     "INDEXED",
     "METAFILES",
     "Metadata",
+    "environment",
+    "merge_tdeps",
     "parse",
     "read",
     "render",
     "reroot",
-    # see `__getattr__`
-    "environment",
-    "files_list",  # noqa: F822
-    "merge_tdeps",
     "runtime_environment",
     "runtime_path",
     "transitive",
@@ -156,8 +154,7 @@ class Metadata:
     bundle: str | None = None
     build_root: str | None = None  # None means /hab.
     relocatable: bool = False
-    # Whether installing under another root rewrites files (see installed/relocation.py). Older
-    # versions of Stead treat such a package as not relocatable.
+    # Whether installing under another root rewrites files (see installed/relocation.py).
     has_relocations: bool = False
     rewrites_root: bool = False  # The same, for files that also name other packages or services.
     strict_templates: bool = False

@@ -71,7 +71,7 @@ class ErrorCode(StrEnum):
     UNKNOWN_COMMAND = auto()
     UNSAVED_DATA = auto()
     UNKNOWN_ROUTE = auto()
-    UNSUPPORTED_PACKAGE_FORMAT = auto()
+    VERSION_TOO_OLD = auto()
     WORK_UNFINISHED = auto()
     WRONG_KEY_KIND = auto()
 

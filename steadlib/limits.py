@@ -333,9 +333,9 @@ ROLLOUT_ALARM_TEXT_MAX: Final = 255
 ROLLOUT_MEMBERS_MAX: Final = 1024
 # The same limit including unreachable members. Their IDs take half of RING_CONFIG_MAX.
 ROLLOUT_ROSTER_MAX: Final = 2 * ROLLOUT_MEMBERS_MAX
-# The number of members in a rollout that every version of Stead can read. It is also the largest
+# The number of members up to which a rollout's document is not compressed. It is also the largest
 # count in a policy.
-ROLLOUT_LEGACY_MEMBERS_MAX: Final = 256
+ROLLOUT_UNPACKED_MEMBERS_MAX: Final = 256
 # The size of a reason in a report or a command, which is a sentence and the last line of a log.
 ROLLOUT_REASON_MAX: Final = 300
 # The number of members whose full reasons are kept in the document of a finished rollout.

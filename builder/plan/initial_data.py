@@ -11,8 +11,7 @@ files. They are then added once, which is recorded under `.first` in the data di
 Names in the data directory omit the `app/` prefix, under which most packages keep their
 application.
 
-A service that has its own data refuses to start if the symlinks point to another service's data, as
-can happen under an older supervisor.
+A service that has its own data refuses to start if the symlinks point to another service's data.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The `stead pkg promote`, `pkg demote` and `pkg channels` commands.
 
 Without a TARGET, they cover all targets of a release. The depot changes them in one step, which
-`stead channel revert` undoes as a whole. A request is still sent for each target, because older
-depots and Habitat's Builder change only the target that a request names.
+`stead channel revert` undoes as a whole. A request is still sent for each target, because
+Habitat's Builder changes only the target that a request names.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def promote(
                     promoted.append(name)
             except ConflictError as error:
                 refusal = error
-        if promoted:  # An older depot can promote some targets and refuse the others.
+        if promoted:  # Each target is a request of its own, so others may have been refused.
             others += [name for name in targets if name not in promoted]
             await _finish_change(depot, release, channel, promoted, others, is_in_channel=True)
         # A depot that has just approved all targets at once refuses the repeated approval.

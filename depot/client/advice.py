@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Iterator, Mapping
 from contextlib import contextmanager
 
-from depot import routes
-from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 
 DEPOT_ERROR_CODES = (
@@ -21,11 +19,9 @@ DEPOT_ERROR_CODES = (
 )
 
 
-def read_error_code(status: int, problem: Mapping[str, object]) -> str | None:
+def read_error_code(problem: Mapping[str, object]) -> str | None:
     """Return a problem document's error code, or None if depots may not use that code."""
-    if "error_code" not in problem:
-        return legacy_text.parse_depot_error(status, routes.problem_text(problem))
-    return next((code for code in DEPOT_ERROR_CODES if code == problem["error_code"]), None)
+    return next((code for code in DEPOT_ERROR_CODES if code == problem.get("error_code")), None)
 
 
 @contextmanager

@@ -196,6 +196,7 @@ class Depot:
         role_tokens: RoleTokens | None = None,
         plain: bool = False,
         authority: str = "",
+        checks_version: bool = False,
     ) -> None:
         """Configure the client without connecting to the depot.
 
@@ -204,6 +205,7 @@ class Depot:
         holds the timeouts and retry limits, and `chance` is the source of randomness for retry
         delays. `retrying` is called before each retry. `plain` has no effect and is accepted for
         compatibility. `authority` is the PEM certificate of the only CA to trust for the depot.
+        With `checks_version`, the client refuses to change a depot whose Stead is too old.
         """
         self.url = routes.base_url(url)
         # A token from a file or an editor often ends with a newline.
@@ -241,6 +243,7 @@ class Depot:
             sleep=sleep,
             retrying=retrying,
             token_from=token_from,
+            checks_version=checks_version,
         )
 
     @cached_property
@@ -281,11 +284,10 @@ class Depot:
         """Return the newest release in a channel that matches `ident`, or None.
 
         A release can have a file in each package format. The record describes the file with the
-        given `checksum`, or else the file in Stead's format, or else the one in Habitat's. Older
-        depots ignore both the checksum and the format preference.
+        given `checksum`, or else the file in Stead's format, or else the one in Habitat's.
 
         If `wait_s` is set, the depot may hold the request for that many seconds, until the newest
-        release differs from `known`. Older depots and Habitat's Builder respond immediately.
+        release differs from `known`. Habitat's Builder responds immediately.
 
         Raise TrustError if the response describes a different package.
         """
@@ -496,7 +498,7 @@ class Depot:
     async def evidence(self, ident: Ident, target: str) -> bytes | None:
         """Return a release's attestations without verifying them.
 
-        Return None if the depot has none or is too old to store them.
+        Return None if the depot has none.
         """
         subject = f"attestation bundle of {ident}"
         request = DepotRequest(
@@ -513,8 +515,7 @@ class Depot:
     async def send_evidence(self, ident: Ident, target: str, data: bytes) -> bool:
         """Upload attestations for a published release.
 
-        Return False if the depot does not support attestations, like older depots and Habitat's
-        Builder.
+        Return False if the depot does not support attestations, like Habitat's Builder.
         """
         subject = f"attestation bundle of {ident}"
         response = await self.ask(
@@ -717,8 +718,8 @@ class Depot:
     ) -> None:
         """Add a release to a channel, unless the channel already contains it.
 
-        With `all_targets`, the depot changes the release's other targets in the same step. Older
-        depots and Habitat's Builder ignore that parameter.
+        With `all_targets`, the depot changes the release's other targets in the same step.
+        Habitat's Builder ignores that parameter.
 
         Raise NotFoundError if the channel or the release does not exist.
         """
@@ -896,8 +897,7 @@ def _translate_format_error(error: FormatError, artifact: Path, subject: str) ->
     is_habitat_refusal = (
         error.error_code == ErrorCode.REJECTED_WITHOUT_REASON and error.data.get("status") == 422
     )
-    is_unsupported = is_habitat_refusal or error.error_code == ErrorCode.UNSUPPORTED_PACKAGE_FORMAT
-    if is_unsupported and format_of(artifact) is PackageFormat.STEAD:
+    if is_habitat_refusal and format_of(artifact) is PackageFormat.STEAD:
         return UnreadFormatError(subject, artifact)
     return error
 

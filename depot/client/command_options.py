@@ -82,6 +82,7 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
         authority=default.authority,
         proxy=option_or_env(None, "STEAD_PROXY"),
         retrying=warn_retry,
+        checks_version=True,
         token_from="--auth" if auth else token_variable,
     )
     if depot.has_token and (warning := get_plaintext_token_warning(depot.url)):

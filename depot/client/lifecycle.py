@@ -1,7 +1,7 @@
 """Async depot requests that manage published releases and channels.
 
 As in api.py, responses are untrusted, and `subject` names the subject of a request in error
-messages. If a depot is too old to support a request, the error says so.
+messages. If a depot lacks a request, as Habitat's Builder does, the error says so.
 
 To yank a release is to withdraw it without deleting it. The depot stores each yank and each
 deprecation of a package as a notice.
@@ -190,7 +190,7 @@ async def fetch_inventory(depot: Depot, component: str) -> Inventory:
         )
     )
     if response.status != 200:
-        raise FormatError(subject, f"{depot.url} does not list them", next="upgrade the depot")
+        raise FormatError(subject, f"{depot.url} does not list them", next="use a Stead depot")
     return read_body(response.body, Inventory, subject)
 
 
@@ -212,9 +212,8 @@ async def find_running(depot: Depot, ident: Ident) -> UsageList:
     if response.status != 200:
         raise FormatError(
             subject,
-            f"{depot.url} does not track running releases (it is an older version or not a Stead "
-            "depot)",
-            next="upgrade the depot",
+            f"{depot.url} does not track running releases",
+            next="use a Stead depot",
         )
     return read_body(response.body, UsageList, subject)
 
@@ -239,9 +238,8 @@ async def report_running(depot: Depot, member: str, report: Mapping[str, object]
     if response.status != 200:
         raise FormatError(
             subject,
-            f"{depot.url} does not accept these reports (it is an older version or not a Stead "
-            "depot)",
-            next="upgrade the depot",
+            f"{depot.url} does not accept these reports",
+            next="use a Stead depot",
         )
     return read_body(response.body, UsageReceipt, subject).ignored
 
@@ -281,7 +279,7 @@ async def delete(depot: Depot, release: Ident, target: str, *, running: bool = F
 async def notices(depot: Depot, origin: str) -> OriginNotices | None:
     """Return an origin's notices about yanked releases and deprecated packages.
 
-    Return None if the depot is too old or is not a Stead depot.
+    Return None if the depot is not a Stead depot.
     """
     subject = f"notices of {origin}"
     response = await depot.ask(
@@ -444,19 +442,10 @@ async def approvals(
     """
     subject = f"approvals of {origin}"
     query = {"channel": channel} if channel else {}
-    try:
-        rows, _ = await _fetch_rows(
-            depot, routes.APPROVALS, {"origin": origin}, subject, limit=limit, query=query
-        )
-        return read_value(rows, list[PendingApproval], subject)
-    except NotFoundError as error:
-        if error.error_code == ErrorCode.UNKNOWN_ROUTE:
-            raise FormatError(
-                subject,
-                f"{depot.url} is an older depot that cannot list approvals",
-                next="upgrade the depot",
-            ) from error
-        raise
+    rows, _ = await _fetch_rows(
+        depot, routes.APPROVALS, {"origin": origin}, subject, limit=limit, query=query
+    )
+    return read_value(rows, list[PendingApproval], subject)
 
 
 async def promote_all(depot: Depot, origin: str, source: str, target: str) -> None:
@@ -494,8 +483,8 @@ async def _send_change(
     if response.status == 405:
         raise FormatError(
             subject,
-            f"{depot.url} is an older depot that does not support this operation",
-            next="upgrade the depot",
+            f"{depot.url} does not support this operation",
+            next="use a Stead depot",
         )
     return response
 

@@ -17,7 +17,7 @@ import json
 import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import KW_ONLY, dataclass, field, replace
 from email.utils import formatdate
 from pathlib import Path
@@ -46,6 +46,7 @@ from steadlib.errors import FormatError, LimitError, SteadError, TrustError, Una
 from steadlib.files import translate_os_errors
 from steadlib.limits import COPY_CHUNK_SIZE, DEPOT_RESPONSE_MAX
 from steadlib.recovery import Recovery, classify_error
+from steadlib.version_check import require_supported_version
 
 # How long to bypass the object store after it fails, since each attempt to reach it can take
 # DEPOT_CONNECT_S.
@@ -77,6 +78,7 @@ class Transport:
     # The source of AWS role tokens, which are used instead of a token in `headers`.
     role_tokens: RoleTokens | None = None
     authority: str = ""  # The PEM certificate of the depot's CA, if it is a private one.
+    checks_version: bool = False  # Whether the depot's version has yet to be checked.
     _role_token: str = field(default="", init=False)
     connections: Connections = field(init=False)
     # The event loop time until which the depot's object store is bypassed.
@@ -103,7 +105,7 @@ class Transport:
                 question, self._build_request(question, data=question.body)
             )
 
-        await self._sign_in(question)
+        await self._prepare(question)
         return await self._run_with_retries(attempt, repeatable=question.repeatable)
 
     async def send_file(
@@ -144,7 +146,7 @@ class Transport:
                         ),
                     )
 
-        await self._sign_in(question)
+        await self._prepare(question)
         return await self._run_with_retries(attempt, repeatable=True)
 
     @asynccontextmanager
@@ -161,7 +163,7 @@ class Transport:
         This makes a single attempt, and download.py handles retries. It allows a long wait for the
         first byte, because the depot has just described the package and is known to be up.
         """
-        await self._sign_in(question)
+        await self._prepare(question)
         headers = {"Accept": routes.OCTET_STREAM}
         if offset:  # If-Range makes the depot send the whole file if the file has changed.
             headers |= {"Range": f"bytes={offset}-", "If-Range": routes.etag(wanted.checksum)}
@@ -290,6 +292,22 @@ class Transport:
                 silent=True,  # This marks a request that got no response at all (see `wait`).
             ) from error
 
+    async def _prepare(self, depot_request: DepotRequest) -> None:
+        """Refuse to change a depot that is too old, and sign in."""
+        if self.checks_version and depot_request.route.method not in ("GET", "HEAD"):
+            require_supported_version(f"the depot at {self.base}", await self._fetch_version())
+            self.checks_version = False
+        await self._sign_in(depot_request)
+
+    async def _fetch_version(self) -> str:
+        """Return the depot's version of Stead, or "" if it names none, like Habitat's Builder."""
+        request = DepotRequest(routes.OPENAPI, {}, "the depot's version")
+        # If the depot is unavailable, the request that follows reports that.
+        with suppress(SteadError, ValueError, KeyError, TypeError):
+            response = await self._read_response(request, self._build_request(request))
+            return str(json.loads(response.body)["info"]["version"])
+        return ""
+
     async def _sign_in(self, depot_request: DepotRequest) -> None:
         """Obtain a valid token if the client authenticates with this host's AWS role."""
         if self.role_tokens is not None and depot_request.route is not routes.ROLE_SIGN_IN:
@@ -405,7 +423,7 @@ class Transport:
         elif not message:  # Explain the statuses that typically come from a proxy.
             message, advice = routes.proxy_said(status, _make_printable(server)[:40])
         error = routes.error_of(status, subject, message)
-        error.error_code = read_error_code(status, problem) or error.error_code
+        error.error_code = read_error_code(problem) or error.error_code
         if (approval := routes.approval(problem)) is not None:
             error.data["approval"] = approval
         # If the depot explains a 403 without asking for a scope, another token would not help.

@@ -76,7 +76,7 @@ class FormatSkipped:
 class EvidenceSkipped:
     """An event for attestations that were skipped because the depot cannot store them.
 
-    This applies to older depots and to Habitat's Builder.
+    This applies to Habitat's Builder.
     """
 
     ident: Ident

@@ -90,6 +90,8 @@ from steadlib.server.connection_slots import ConnectionSlots
 from steadlib.server.idle_connections import closing_idle_connections
 from steadlib.server.listener import Listener, ProtocolFactory
 from steadlib.server.tls import ReloadingTls
+from steadlib.version import is_too_old
+from steadlib.version_check import build_too_old_error
 from steadlib.web.same_site import check_same_site
 
 # The minimum interval between updates of a token's last-used time, as each costs a commit.
@@ -452,7 +454,11 @@ def _get_account_name(request: web.Request) -> str | None:
 
 
 def _reject_unsupported(request: web.Request) -> None:
-    """Reject HTTP/0.9 and compressed bodies."""
+    """Reject HTTP/0.9, compressed bodies, and clients whose Stead is too old."""
+    if is_too_old(version := routes.version_of_user_agent(request.headers.get("User-Agent", ""))):
+        error = build_too_old_error("this client", version)
+        # Such a client would take the status 409 for an upload that has already succeeded.
+        raise UsageError("this request", f"is refused: {error}", next=error.next, status=426)
     if request.version < (1, 0):
         raise UsageError("this request", "uses HTTP/0.9, which is not supported")
     if request.headers.get("Content-Encoding", "identity").lower() != "identity":

@@ -2,8 +2,7 @@
 
 A package's attestations are stored in one file, named after one of the package's checksums. Only
 documents with a valid signature from the package's origin are accepted, and they are never removed.
-Older depot releases ignore the directory, so packages published there have no attestations. The
-format is defined in hart/evidence.
+The format is defined in hart/evidence.
 """
 
 from __future__ import annotations

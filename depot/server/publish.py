@@ -320,14 +320,7 @@ class UploadReceiver:
                 )
                 return _add_to_catalog(writer, artifact, format_, token)
 
-            package = await self._store.write(commit, by=token.account)
-            # Older versions of the depot know only one file per release. After a downgrade, their
-            # garbage collector would remove the Stead-format file as an orphan, so protect it.
-            if package.stead_file is not None and package.get_file(FORMAT) is not None:
-                await self._in_thread(
-                    partial(self._store.blobs.protect_from_legacy_gc, package.stead_file.checksum)
-                )
-            return package
+            return await self._store.write(commit, by=token.account)
 
     async def _in_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread, and wait for it to finish even if the task is cancelled.

@@ -5,7 +5,7 @@ target is taken from the query string, then from the User-Agent header, and defa
 x86_64-linux.
 
 The package format is selected in the query string, because every cache respects that. Habitat's
-client and older Stead clients get Habitat's format.
+client gets Habitat's format.
 """
 
 from __future__ import annotations

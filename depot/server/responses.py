@@ -98,10 +98,7 @@ def error_response(error: SteadError, *, as_problem_document: bool) -> web.Respo
 
 
 def _format_error(error: SteadError) -> str:
-    """Format an error as its subject and cause, followed by the suggested next step, if any.
-
-    Older clients read this text, so it keeps the colon after the subject.
-    """
+    """Format an error as its subject and cause, followed by the suggested next step, if any."""
     message = f"{error.thing}: {error.cause}"
     return f"{message}\n{error.next}" if error.next else message
 

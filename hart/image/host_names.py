@@ -36,7 +36,7 @@ def get_relay_path(bind: str) -> str:
 
 
 def render_if_relayed(bind: str, relayed: str, direct: str = "") -> str:
-    """Return a template that chooses between two others, also under an older supervisor."""
+    """Return a template that chooses between two others, by whether the bind is relayed."""
     condition = f'(lookup bind.{bind} "{RELAY_PORT_KEY}")'
     return f"{{{{#if {condition}}}}}{relayed}{{{{else}}}}{direct}{{{{/if}}}}"
 

@@ -39,7 +39,7 @@ from steadlib.linux.file_systems import (
 from steadlib.linux.service_user import derive_user_name
 
 OWNER_FILE: Final = ".owner"  # A file of UID:GID lines in the service directory.
-USER_PREFIX: Final = "user="  # This line names the last owner. Older versions of Stead skip it.
+USER_PREFIX: Final = "user="  # This line names the last owner.
 OWNER_FILE_MAX: Final = 1024  # Size limit of that file in bytes. An owner has at most 22 bytes.
 # The maximum number of files that one call changes. That many take up to 20 s on a busy disk,
 # during which the service cannot be stopped. Copying files in an overlay and flushing the writes

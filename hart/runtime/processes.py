@@ -1,7 +1,7 @@
 """Define the hook and log names of a service's additional processes.
 
 A process has its settings in `[process.NAME]` in service.toml, and its command in
-`hooks/process-NAME`. Habitat's supervisor and older versions of Stead run only the main process.
+`hooks/process-NAME`. Habitat's supervisor runs only the main process.
 
 Two kinds of dotted names occur here. `PROCESS.NUMBER`, such as `worker.2`, names one instance of a
 process. `SERVICE.PROCESS`, such as `web.worker`, names a process among those of all services. The

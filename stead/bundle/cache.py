@@ -17,7 +17,7 @@ from steadlib.files import make_dirs, translate_os_errors
 def lock_cache(cache_dir: Path, name: str = BASE) -> Iterator[int]:
     """Wait for the lock of a part or of a shared resource, and yield the lock's descriptor."""
     make_dirs(cache_dir)
-    path = cache_dir / ("lock" if name == BASE else f"{name}.lock")  # Older versions use `lock`.
+    path = cache_dir / ("lock" if name == BASE else f"{name}.lock")
     with translate_os_errors(cache_dir), path.open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

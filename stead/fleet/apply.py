@@ -16,7 +16,7 @@ again resumes.
 
 "Plan" has two meanings: `fleet.plans` are the services' build recipes, and a `FleetPlan` has the
 steps that the user confirms. A *declaration* is the file as the ring stores it, and a *revision* is
-one published declaration. `FORMAT` is the version of its format that this command needs.
+one published declaration.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from stead.fleet.plan_text import show_steps
 from stead.fleet.postgresql_versions import choose_plans, list_new_clients
 from stead.fleet.refusals import refuse_all
 from stead.fleet.review import find_mistakes, find_structural_errors, review_file
-from stead.fleet.ring import Ring, RingState, build_too_old_error
+from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.ignored_values import find_ignored_values
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
 from stead.fleet.steps import Step, StepLog, confirm
@@ -68,7 +68,6 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.features.fleet.core.declaration import DeclaredBackups
-from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.outcome import Kind, judge
 from supervisor.features.fleet.core.validation import validate
 from supervisor.features.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
@@ -138,7 +137,7 @@ def apply_to_ring(
         if setup.failures:
             raise joined(setup.failures)
         delete_old_builds(plan, site)
-        if options.wait_s and plan.state.fleet.format >= FORMAT:
+        if options.wait_s:
             status = confirm_fleet(ring, fleet, revision, options.wait_s)
             if site.finish is not None:  # A load balancer must be ready before the visits.
                 site.finish()
@@ -220,8 +219,6 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
     """Raise an error unless the plan can be carried out, and the user accepts it."""
     if plan.secrets.obstacles:
         raise joined(plan.secrets.obstacles)
-    if plan.state.fleet.format < FORMAT and plan.needs_revision:
-        raise build_too_old_error()
     if not options.yes:
         confirm(plan.steps, can_prompt=options.can_prompt)
 
@@ -365,7 +362,6 @@ def run_plan(
 ) -> int:
     """Confirm and run the steps, wait for the hosts, and return the revision."""
     confirm_plan(plan, options)
-    can_publish = plan.state.fleet.format >= FORMAT
     log = StepLog()
     secrets = SecretRunner(ring, plan.secrets, log)
     secrets.prepare(can_prompt=options.can_prompt)
@@ -373,7 +369,7 @@ def run_plan(
     run_restorations(ring, plan.restorations, log)
     for part in host_steps:
         part.prepare()
-    revision = publish(ring, plan, options) if can_publish else plan.state.fleet.revision
+    revision = publish(ring, plan, options)
     secrets.grant_access()
     wait = AwaitFleet(revision=revision, wait_s=options.wait_s)
     if plan.secrets.rotation_awaits_configuration:

@@ -129,7 +129,7 @@ def _find_edit(
 ) -> GroupEdit:
     if verdict.edit is not None:
         return verdict.edit
-    # A host with an older version of Stead compares nothing, and cannot publish a change either.
+    # The host has not compared the draft, so compare it with what the ring has.
     before, after = (item.find_service(name) for item in (state.fleet.declaration, declaration))
     differs = (before and before.parse()) != (after and after.parse())
     differs |= not is_same_config(state.get_group(name).config or "", verdict.config)

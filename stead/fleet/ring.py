@@ -16,11 +16,12 @@ from msgspec import Struct
 
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.invocation import get_remote_host
-from steadlib.compat import legacy_text
-from steadlib.errors import ConflictError, ErrorCode, SteadError
+from steadlib.errors import ErrorCode, SteadError
+from steadlib.version_check import build_too_old_error
 from supervisor.base.control.messages import Request
 from supervisor.cli import options
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.messages import FleetHost, FleetState, GetFleet
 from supervisor.features.fleet.planning_messages import GroupFacts, InspectRing, RingFacts
 from supervisor.ring.remote_commands.client import URL_VARIABLE
@@ -94,14 +95,6 @@ def addressing(host: str) -> Iterator[None]:
         parameters["on"] = previous
 
 
-def build_too_old_error() -> ConflictError:
-    return ConflictError(
-        "the supervisor",
-        "is too old for this fleet file; nothing was changed",
-        next="run stead sup upgrade on each host",
-    )
-
-
 class Ring:
     """A ring that is reached through `--on`, STEAD_SUP_URL or the local supervisor."""
 
@@ -137,9 +130,10 @@ class Ring:
         try:
             facts = self.send(InspectRing(roles=tuple(aws_roles)))
         except SteadError as error:
-            is_unknown = legacy_text.is_about_command(error.thing, InspectRing.command_name())
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
                 raise
-            raise build_too_old_error() from None
+            raise build_too_old_error("the supervisor") from None
+        if (fleet := self.send(GetFleet())).format < FORMAT:
+            raise build_too_old_error("the supervisor")
         self.member_id = facts.member_id
-        return RingState.build(facts, self.send(GetFleet()))
+        return RingState.build(facts, fleet)

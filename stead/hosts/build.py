@@ -161,7 +161,7 @@ class Builder:
 
     @cached_property
     def _local_image(self) -> LocalImage | None:
-        if not (self.agent.is_remote and self.agent.supports_images):
+        if not self.agent.is_remote:
             return None
         from stead.hosts.local_image import LocalImage  # This loads much of the builder.
 

@@ -15,27 +15,15 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from stead.hosts.old_agent import OldAgent
 from stead.hosts.operations import OfferSigning
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import (
-    ADDRESSES,
-    ARCHIVER,
-    BOUND_DATABASES,
     CHUNK_SIZE,
-    DATABASE_ACCESS,
     GREETING,
     HEARTBEAT_INTERVAL_S,
-    IMAGES,
-    ISOLATION,
-    PATCHES,
-    PROJECT_HEALTH,
     PROTOCOL_VERSION,
     REPLACED_DATA,
-    SIGNING,
-    SNAPSHOTS,
     SOURCES,
-    TYPED_COMMANDS,
     Call,
     Hello,
     Operation,
@@ -48,6 +36,7 @@ from stead.hosts.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, SteadError
 from steadlib.messages import from_plain
+from steadlib.version_check import build_too_old_error
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import decode_progress
 
@@ -99,31 +88,21 @@ class Agent:
                 "runs an incompatible version of Stead",
                 next="upgrade Stead on this machine",
             )
+        if SOURCES not in hello.abilities:
+            self.close()
+            raise build_too_old_error(self.label)
         self.id = hello.id
-        self._lacks_typed_commands = TYPED_COMMANDS not in hello.abilities
-        self.supports_project_health = PROJECT_HEALTH in hello.abilities
-        self.supports_isolation = ISOLATION in hello.abilities
-        self.supports_images = IMAGES in hello.abilities
-        self.supports_sources = SOURCES in hello.abilities
-        self.supports_patches = PATCHES in hello.abilities
-        self.supports_snapshots = SNAPSHOTS in hello.abilities
-        self.supports_archiver = ARCHIVER in hello.abilities
-        self.supports_addresses = ADDRESSES in hello.abilities
-        self.supports_database_access = DATABASE_ACCESS in hello.abilities
-        self.supports_bound_databases = BOUND_DATABASES in hello.abilities
         self.supports_replaced_data = REPLACED_DATA in hello.abilities
-        self._accepts_signing = SIGNING in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
 
     def offer_signing(self, sign: SignForAgent) -> None:
         """Let the agent ask for the operator's signature during later operations."""
-        if self._accepts_signing:
-            self._sign = sign
-            self.call(OfferSigning())
+        self._sign = sign
+        self.call(OfferSigning())
 
     def can_copy_from(self, other: Agent) -> bool:
         """Return whether this agent can read the files of another, because they share a host."""
-        return self.supports_images and self._ssh is not None and self._ssh is other._ssh
+        return self._ssh is not None and self._ssh is other._ssh
 
     def say(self, text: str) -> None:
         say(f"{self.shown_name}: {text}")
@@ -141,20 +120,6 @@ class Agent:
         Progress messages are passed to `told` and output data to `sink`. `source` supplies the
         input data.
         """
-        # Old agents support all operations that take input data, so those need no translation.
-        if self._lacks_typed_commands and source is None:
-            result = OldAgent(self._exchange, told, sink).call(operation)
-            return operation.read_reply(Response(result=result))
-        return self._exchange(operation, on_progress=told, sink=sink, source=source)
-
-    def _exchange[Reply](
-        self,
-        operation: Operation[Reply],
-        *,
-        on_progress: ProgressCallback = ignore,
-        sink: Sink = ignore,
-        source: Iterable[bytes] | None = None,
-    ) -> Reply:
         with self._operation_lock:
             self._send(operation.to_call())
             if source is not None:
@@ -166,7 +131,7 @@ class Agent:
             for frame in self._incoming_frames:
                 response = from_plain(frame, Response, thing=self.label)
                 if response.say is not None:  # The frame is a progress message.
-                    on_progress(decode_progress(frame))
+                    told(decode_progress(frame))
                 elif response.chunk is not None:
                     sink(response.chunk)
                 elif response.sign is not None:

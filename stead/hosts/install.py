@@ -20,6 +20,7 @@ from stead.hosts.ssh import Ssh
 from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.version import VERSION
+from steadlib.version_check import require_supported_version
 
 
 def survey_hosts(connections: list[Ssh]) -> dict[Ssh, Survey]:
@@ -27,6 +28,8 @@ def survey_hosts(connections: list[Ssh]) -> dict[Ssh, Survey]:
     surveys = map_concurrently(
         connections, lambda ssh: Survey.parse(ssh.run(preflight.SURVEY_SCRIPT))
     )
+    for ssh, survey in zip(connections, surveys, strict=True):
+        require_supported_version(ssh.login.label, survey.stead_version)
     return dict(zip(connections, surveys, strict=True))
 
 

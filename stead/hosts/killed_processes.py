@@ -49,5 +49,5 @@ class KillReport:
         try:
             self.add(host.shown_name, lambda within_s: host.call(ListKills(within_s)))
         except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older host records no kills.
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # Stead 0.5.0 records no kills.
                 raise

@@ -229,7 +229,7 @@ class LocalImage:
         place = locate(self._source.directory, self._target)
         plan = read_plan(read_text(place.file), thing=str(place.file))
         # Only the builder knows which other dependencies conda-forge must replace.
-        if plan.deps or plan.build_deps or not self._agent.supports_sources:
+        if plan.deps or plan.build_deps:
             return
         try:
             send_runtime(plan, get_lock_path(place), self._context, self._agent, self._build_dir)

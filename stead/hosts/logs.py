@@ -17,6 +17,7 @@ from stead.hosts.operations import ReadLogs
 from steadlib.cli.console import show_lines
 from steadlib.cli.text_layout import escape_controls
 from steadlib.errors import NotFoundError
+from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.duration import normalize_time
 
@@ -111,7 +112,18 @@ def log_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
+def format_logs_command(request: ReadLogs) -> list[str]:
+    """Return the arguments of the `stead` command that shows the same log on a host."""
+    fields = to_plain(request)
+    del fields["operation"]
+    arguments = ["svc", "logs", fields.pop("service")]
+    for name, value in fields.items():
+        if value is not None and value is not False:
+            arguments.append(f"--{name}" if value is True else f"--{name}={value}")
+    return arguments
+
+
 def normalize_since(text: str | None) -> str | None:
-    """Normalize a time here, because older versions of Stead on the hosts accept fewer formats."""
+    """Normalize a time here, so that it is checked once, before any host is asked."""
     now = datetime.fromtimestamp(clock.wall(), UTC)
     return normalize_time(text, now, option="--since") if text else text

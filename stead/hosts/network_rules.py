@@ -126,15 +126,12 @@ def with_peers(
     has `stated`, prefer their ring address.
     """
     config = replace(config, range=choose_range(config, statuses))
-    has_fallbacks = all(status.has_fallbacks for status in statuses.values())
     for member_id, status in sorted(statuses.items()):
         host = config.hosts.get(member_id) or TunnelHost(choose_address(config, member_id), "", "")
         is_new = member_id not in list_users(config)
         if is_new or member_id in outdated:
             endpoint = choose_endpoint(member_id, host.endpoint, statuses)
             host = replace(host, endpoint=endpoint, fallbacks=list_fallbacks(member_id, statuses))
-        if not has_fallbacks:
-            host = replace(host, fallbacks=())
         if is_new or member_id in stated:
             host = replace(host, endpoint="")
         host = replace(host, public_key=status.public_key)
@@ -173,7 +170,7 @@ def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, obje
             entries = changes[table] = to_builtins(changed)
             for key in changed if table == "hosts" else ():
                 if not after[key].fallbacks:
-                    del entries[key]["fallbacks"]  # Older tunnels reject the key, even if empty.
+                    del entries[key]["fallbacks"]  # An empty list is not stored.
                     if key in before and before[key].fallbacks:
                         removed.append(f"hosts.{key}.fallbacks")
         removed += [f"{table}.{key}" for key in before if key not in after]

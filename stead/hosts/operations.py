@@ -270,10 +270,3 @@ class ChooseAuthority(Operation[None], tag="choose_authority"):
 class RunJob(Operation[None], tag="run_job"):
     name: str
     args: list[str]
-
-
-class RunCommand(Operation[None], tag="stead"):
-    words: Sequence[str]  # The arguments of `stead`.
-    given: bytes = b""  # The command's standard input.
-    cwd: str | None = None
-    env: Mapping[str, str] | None = None

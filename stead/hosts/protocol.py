@@ -29,24 +29,14 @@ PROTOCOL_VERSION: Final = (
     1  # Increment this when an operation's request or reply changes incompatibly.
 )
 GREETING: Final = b"stead-agent\n"
-# An agent with this capability relays progress and does not need RunCommand.
-TYPED_COMMANDS: Final = "typed-commands"
-# A host with this capability checks traffic, places processes, and knows claims and site rules.
-PROJECT_HEALTH: Final = "project-health"
-SIGNING: Final = "signing"  # An agent with this capability knows the operation OfferSigning.
-ISOLATION: Final = "isolation"  # A host with this capability can isolate services.
-ADDRESSES: Final = "addresses"  # A host with this capability can be given its ring address.
-DATABASE_ACCESS: Final = "database-access"  # The agent supports `stead database`.
-BOUND_DATABASES: Final = "bound-databases"  # The agent also supports it for a fleet.
-PATCHES: Final = "patches"  # An agent with this capability sends and receives archives as patches.
-ARCHIVER: Final = "archiver"  # A host with this capability can run a project's archiver.
-SNAPSHOTS: Final = "snapshots"  # An agent with this capability knows the operation ReadSnapshot.
-IMAGES: Final = "images"  # The agent receives images, and knows the operation CopyFile.
-SOURCES: Final = "sources"  # The agent knows the operation ListMissingSources.
+# Every supported agent has this capability, and no agent that is too old has it.
+SOURCES: Final = "sources"
 REPLACED_DATA: Final = "replaced-data"  # The host repeats a release hook for replaced data.
 ABILITIES: Final = (
-    *(TYPED_COMMANDS, PROJECT_HEALTH, SIGNING, ISOLATION, ADDRESSES, REPLACED_DATA),
-    *(DATABASE_ACCESS, BOUND_DATABASES, ARCHIVER, PATCHES, SNAPSHOTS, IMAGES, SOURCES),
+    *(SOURCES, REPLACED_DATA),
+    # A client with Stead 0.5.0 uses these features only if the agent names them.
+    *("typed-commands", "project-health", "signing", "isolation", "addresses", "archiver"),
+    *("database-access", "bound-databases", "patches", "snapshots", "images"),
 )
 HEARTBEAT_INTERVAL_S: Final = 3.0
 IDLE_TIMEOUT_S: Final = 30.0
@@ -99,7 +89,7 @@ class Response(Struct, omit_defaults=True):
 class Operation[Reply_co](Struct, tag_field="operation", omit_defaults=True):
     """The base class for requests to an agent.
 
-    The type argument is the reply type, and the tag is the operation's name on the wire. Old agents
+    The type argument is the reply type, and the tag is the operation's name on the wire. Agents
     reject unknown fields, so every new field needs a default. Default values are not sent.
     """
 

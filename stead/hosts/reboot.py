@@ -20,7 +20,6 @@ from stead.hosts.login import Login
 from stead.hosts.ssh import Ssh
 from steadlib.errors import (
     ConflictError,
-    ErrorCode,
     NotFoundError,
     ServiceError,
     SteadError,
@@ -55,7 +54,6 @@ class RebootedHosts(Struct, kw_only=True):
     service: str = ""
     last_label: str = ""
     status_command: str
-    upgrade_command: str
     reboot_command: str
     lock: Callable[[], None]
     select_jobs: Callable[[HostConnection, float], running_jobs.Scope]
@@ -127,9 +125,9 @@ def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], wait_s: float) -> N
             require_others_serving(hosts, label)
             jobs = hosts.select_jobs(host, wait_s)
             running_jobs.finish(jobs)  # Reserved turns would block other restarts.
-            reserve_turns(hosts, host, timeout_s)
+            reserve_turns(host, timeout_s)
             running_jobs.finish(jobs)  # Another run may have begun in the meantime.
-            reserve_turns(hosts, host, timeout_s)  # The reservation expires during a long wait.
+            reserve_turns(host, timeout_s)  # The reservation expires during a long wait.
             require_no_inhibitor(host.ssh)
             # Another host may have failed during the wait.
             map_concurrently(hosts.members, HostConnection.refresh_services)
@@ -146,19 +144,6 @@ def reboot_hosts(hosts: RebootedHosts, order: Sequence[str], wait_s: float) -> N
             elif untouched:
                 error.next = f"{error.next}; then {resume}" if error.next else resume
             raise
-
-
-def reserve_turns(hosts: RebootedHosts, host: HostConnection, timeout_s: float) -> None:
-    try:
-        host.send(ReserveTurns(wait_s=timeout_s), told=host.say)
-    except SteadError as error:
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-            raise
-        raise ConflictError(
-            host.label,
-            "runs a version of Stead that is too old for this command",
-            next=hosts.upgrade_command,
-        ) from None
 
 
 def require_no_inhibitor(ssh: Ssh) -> None:
@@ -225,3 +210,7 @@ def wait_for_boot(ssh: Ssh, old_boot_id: str, deadline: float) -> None:
         f"did not come back from its reboot in time: {cause}",
         next="check the host's console",
     )
+
+
+def reserve_turns(host: HostConnection, timeout_s: float) -> None:
+    host.send(ReserveTurns(wait_s=timeout_s), told=host.say)

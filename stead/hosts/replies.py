@@ -1,4 +1,4 @@
-"""The reply types of the operations in operations.py. Fields that old agents omit have defaults."""
+"""The reply types of the operations in operations.py."""
 
 from msgspec import Struct, field
 
@@ -40,4 +40,4 @@ class Artifact(Struct, kw_only=True):
     path: str
     key: str
     size: int
-    glibc: str = ""  # The version that the package needs. Older agents do not report it.
+    glibc: str = ""  # The version that the package needs.

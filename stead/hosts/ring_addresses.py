@@ -62,8 +62,6 @@ def plan_moves(
     members: Sequence[HostConnection], settings: AddressSettings
 ) -> dict[HostConnection, str]:
     """Return the addresses that are newly stated, belong to new hosts, or replace broken ones."""
-    if not all(host.supports_addresses for host in members):
-        return {}
     map_concurrently(members, HostConnection.refresh_ring_status)
     known = {host: describe_host(members, settings, host) for host in members}
     if all(entry.is_settled and entry.stated in ("", entry.current) for entry in known.values()):

@@ -100,17 +100,13 @@ def build_options(
     record: Record = NO_RECORD,
     *,
     isolate: bool = False,
-    has_old_hosts: bool = False,
 ) -> LoadOptions:
-    """Return the settings that the project controls, without any that old hosts would reject."""
+    """Return the settings that the project controls."""
     keys = CONTROLLED_KEYS | {"publish"} if isolate else CONTROLLED_KEYS
     options = LoadOptions.between(BLANK_SPEC, build_spec(project, record, isolate=isolate), keys)
-    # Released clients reload the application unless the record has the spelling of stead.toml.
+    # Clients with 0.5.0 reload the application unless the record has the spelling of stead.toml.
     policy = {**(options.policy or {}), "min_healthy_time": project.health_check_period}
     limits = [f"{name}={amount}" for name, amount in sorted(project.limits.items())]
-    if has_old_hosts:
-        del policy["traffic_check"]
-        options = structs.replace(options, jobs=None, run_on=None)
     return structs.replace(options, policy=policy, limits=limits or None)
 
 
@@ -230,32 +226,23 @@ def can_overlap(old_package: Package, new_package: Package | None) -> bool:
     return new_package.overlap and new_package.user == old_package.user and not is_older
 
 
-def choose_rollout_options(
-    project: Project, overlaps: Sequence[bool], *, can_count_warm_up: bool = True
-) -> dict[str, object]:
+def choose_rollout_options(project: Project, overlaps: Sequence[bool]) -> dict[str, object]:
     """Choose the batch size and the health-check period for a rollout.
 
     `overlaps` indicates, for each host, whether the old instance keeps serving while the new one
     starts. If that is true everywhere, no host becomes unavailable, so all hosts are updated at
     once.
 
-    Each host then counts its actual warm-up time toward the health-check period. Older versions of
-    Stead cannot do this, so they run the period after the warm-up, as far as the rollout's deadline
-    allows.
+    Each host then counts its actual warm-up time toward the health-check period.
     """
     if not overlaps or not all(overlaps):
         return {}
     batch_size = str(project.rollout_batch_size or len(overlaps))
-    period_s = project.health_check_period_s
-    if can_count_warm_up:
-        return {
-            "max_unavailable": batch_size,
-            "min_healthy_time": f"{period_s:.3f}s",
-            "count_warm_up": True,
-        }
-    budget_s = max(period_s, DEFAULT_POLICY.deadline_s - START_ALLOWANCE_S)
-    available_s = budget_s - compute_warm_up_s(project)
-    return {"max_unavailable": batch_size, "min_healthy_time": f"{min(period_s, available_s):.3f}s"}
+    return {
+        "max_unavailable": batch_size,
+        "min_healthy_time": f"{project.health_check_period_s:.3f}s",
+        "count_warm_up": True,
+    }
 
 
 def list_needed_services(project: Project, package: Package) -> list[str]:

@@ -154,8 +154,7 @@ class Hosts(ExitStack):
     def is_isolated(self) -> bool:
         if (choice := self.chosen_isolation) is not None:
             return choice
-        is_supported = all(host.supports_isolation for host in self.configured)
-        return self.is_isolated_by_default and is_supported
+        return self.is_isolated_by_default
 
     @property
     def uses_private_network(self) -> bool:
@@ -265,7 +264,7 @@ class Hosts(ExitStack):
         """Complete the snapshots of the hosts that belong to the project."""
         members = [host for host in self.configured if host.id in self.project_record.hosts]
         map_concurrently(
-            [host for host in members if host.supports_snapshots],
+            members,
             lambda host: host.read_snapshot(list_queries(host)),
         )
 

@@ -121,9 +121,8 @@ class OutsideCheck:
 
     def _report_closed(self, host: Host, port: int, detail: str) -> Check:
         firewall = None
-        if host.supports_project_health:
-            with suppress(SteadError):  # The advice is useful without the firewall's name.
-                firewall = host.send(GetCapabilities()).firewall
+        with suppress(SteadError):  # The advice is useful without the firewall's name.
+            firewall = host.send(GetCapabilities()).firewall
         saw = f"port {port} of {host.label} cannot be reached from this machine ({detail})"
         login = self._hosts.get_recorded_login(host)
         return build_closed_port_check(login, port, firewall.name if firewall else "", saw)

@@ -8,7 +8,7 @@ which the user stays the same, so this script switches the user after mounting. 
 keep the current user.
 
 The holder calls `enter_view` in the children that it forks for an isolated service. In all other
-cases, such as a check or an older holder, this file runs as a standalone script. It therefore
+cases, such as a check, this file runs as a standalone script. It therefore
 avoids modules that take milliseconds to import, such as json, pathlib and signal.
 """
 

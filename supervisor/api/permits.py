@@ -98,7 +98,7 @@ async def _record_permit(
         follows_channel=follows_channel,
     )
     key, body = changed.build_shard(host.records)
-    # The grant of an older client does not cover the table. The next operator list completes it.
+    # If the grant does not cover the table, the next operator list completes it.
     if changed == stored or ring.prover.find_signer(key) is None:
         return
     if stored.follows_channel not in (None, changed.follows_channel):

@@ -6,8 +6,6 @@ the supervisor keeps a service's state across restarts.
 - The other hosts learn that this one will be silent for a moment, and its leases are passed on.
 - The records contain digests of the inputs from which each service's files were rendered. The next
   version uses them to distinguish a real change from a difference in its own rendering.
-- The first two releases of Stead restart a service for any difference, so the records also contain
-  the digests of the files that those releases would render themselves.
 - This supervisor has lost its holder and is about to exit. Nothing here waits for long, and a
   record that cannot be written is skipped.
 """
@@ -22,13 +20,10 @@ from steadlib.errors import SteadError, UnavailableError
 from steadlib.linux import procfs
 from supervisor.api.feature_hooks import load_features
 from supervisor.base import clock
-from supervisor.compat.other_version import (
-    FIRST_VERSION,
-    compute_first_release_digests,
-    compute_version_digests,
+from supervisor.holder.client.connection import HolderClient
+from supervisor.model.template_rendering.other_version import (
     digest_inputs,
 )
-from supervisor.holder.client.connection import HolderClient, HolderInfo
 
 if TYPE_CHECKING:
     from supervisor.api.host import Host
@@ -42,7 +37,7 @@ ANNOUNCE_MAX_S: Final = 1.0  # The longest wait for the other hosts, under the s
 async def hand_over(host: Host) -> None:
     """Prepare for the next supervisor if the holder is being replaced by another version."""
     next_holder = await _wait_for_next_holder(host)
-    if next_holder is None or (successor := next_holder.info) is None:
+    if next_holder is None:
         return
     for feature in load_features():
         feature.announce_exit(host, "its supervisor is being upgraded; services keep running")
@@ -50,12 +45,12 @@ async def hand_over(host: Host) -> None:
     host.leases.renew_all()
     await asyncio.sleep(min(host.ring.propagation_s, ANNOUNCE_MAX_S))
     host.leases.pause(next_holder)
-    _update_service_records(host, successor)
+    _update_service_records(host)
     for feature in load_features():
         await feature.before_upgrade(host)
 
 
-def _update_service_records(host: Host, successor: HolderInfo) -> None:
+def _update_service_records(host: Host) -> None:
     for service in host.services.values():
         rendering = service.run.rendering
         if rendering is None or service.run.prepared is None or not service.is_up_to_date:
@@ -63,19 +58,7 @@ def _update_service_records(host: Host, successor: HolderInfo) -> None:
         # On failure, the next supervisor compares the release and configuration instead.
         with suppress(SteadError, OSError):
             inputs = digest_inputs(service.spec, host.sys, host.sync.render_census, rendering)
-            run_record, prepared = service.records.current.run, service.run.prepared
-            if successor.is_first_release:  # The successor is the first release of Stead.
-                legacy_digests = compute_first_release_digests(prepared, rendering.context)
-            else:
-                legacy_digests = compute_version_digests(prepared, rendering, FIRST_VERSION)
-            # Keep the digests of the files that the old release would render differently from the
-            # files that the service is running with. Digests that were recorded earlier win.
-            differing_digests = {
-                path: digest
-                for path, digest in legacy_digests.items()
-                if run_record.applied.get(path, digest) != digest
-            }
-            service.records.save(inputs=inputs, former={**differing_digests, **run_record.former})
+            service.records.save(inputs=inputs)
 
 
 async def _wait_for_next_holder(host: Host) -> HolderClient | None:

@@ -15,8 +15,9 @@ from hart.root import Root
 from steadlib.cli import console
 from steadlib.cli.declare import Seconds
 from steadlib.cli.invocation import get_remote_host
-from steadlib.errors import ConflictError, UnavailableError
+from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
+from steadlib.version_check import require_supported_version
 from supervisor.base.control import client
 from supervisor.base.control.messages import Request
 from supervisor.base.control.names import normalize_group_name
@@ -131,14 +132,9 @@ def send[Reply](
         return send_with_callbacks(root, request, say, diagnose=explain, on_part=part)
 
 
-def require_isolation_support(root: str | None) -> None:
-    """Raise ConflictError if the supervisor would silently run a service without isolation."""
-    if not send(root, GetSupervisorStatus()).supports_isolation:
-        raise ConflictError(
-            "the supervisor",
-            "is too old to isolate services; nothing was changed",
-            next="run stead sup upgrade on its host, and then run this command again",
-        )
+def require_supported_supervisor(root: str | None) -> None:
+    """Raise ConflictError if the supervisor is too old, so that it may ignore a setting."""
+    require_supported_version("the supervisor", send(root, GetSupervisorStatus()).version)
 
 
 def delegate_signing(sign: Sign) -> None:

@@ -36,7 +36,7 @@ def format_bar(event: RolloutEvent, elapsed_s: int) -> str:
         text = f"{elapsed_s} s, {text}"
     if event.traffic is not None and event.traffic.errors:
         text += f", failed requests: {event.traffic.errors}"
-    if not event.total:  # Supervisors of old releases send no counts.
+    if not event.total:
         return text
     filled = "=" * (BAR_WIDTH * event.finished // event.total)
     return f"[{filled:<{BAR_WIDTH}}] {event.finished}/{event.total} hosts, {text}"

@@ -15,7 +15,6 @@ from msgspec import UNSET, structs
 from steadlib.cli.console import BOLD, DIM, RED, YELLOW
 from steadlib.cli.duration import format_duration
 from steadlib.cli.text_layout import display_width, format_value, measure_columns, wrap
-from steadlib.compat import legacy_text
 from steadlib.messages import to_plain
 from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_cycles
 from supervisor.model.lifecycle.events import BACKOFF_STATES
@@ -291,14 +290,7 @@ def describe_state_reason(row: ServiceRow) -> str:
 
     If the service is being restarted, append the reason for its last failure.
     """
-    reason = row.summary
-    if reason is UNSET:
-        reason = legacy_text.summarize_status(
-            row.because,
-            row.spec_error or "",
-            has_log_lines=bool(row.last_lines),
-            is_degraded=bool(row.degraded),
-        )
+    reason = row.because if row.summary is UNSET else row.summary
     failure_reasons = [decision.reason for decision in row.why if decision.state in BACKOFF_STATES]
     if row.failures and failure_reasons and row.state not in ("ready", *BACKOFF_STATES):
         reason = f"{reason}; the previous start failed: {failure_reasons[-1]}"

@@ -61,7 +61,7 @@ class Announcement(NamedTuple):
 
 
 # In a sync, a claim with this generation says for how many more seconds the sender remembers the
-# subject, in place of an incarnation. No member has this generation, so older versions ignore it.
+# subject, in place of an incarnation. No member has this generation.
 RETENTION_CLAIM: Final = 0
 
 

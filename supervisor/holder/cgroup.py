@@ -126,6 +126,14 @@ def build_limit_settings(limits: Mapping[str, float], version: int) -> list[tupl
     return entries
 
 
+def is_pids_warning(warning: str) -> bool:
+    """Return whether a warning in a process's record is about the `pids` limit.
+
+    Stored records may have this warning although the service has only the default limit.
+    """
+    return warning.startswith("no pids limit: ")
+
+
 def describe_missing_limits(limits: Mapping[str, float], missing: Mapping[str, str]) -> list[str]:
     """Return a warning for each requested limit that `missing` maps to a reason."""
     return [

@@ -18,9 +18,7 @@ from dataclasses import dataclass
 from steadlib.linux import procfs
 from steadlib.linux.system_calls import pidfd_getfd, pidfd_open
 
-# The name prefix for sockets that are passed to the new holder during an upgrade. Older versions
-# close descriptors whose name starts with "ear" (the prefix for readiness channels) and matches no
-# process. With any other prefix, they would keep the port open, and connections would hang forever.
+# The name prefix for sockets that are passed to the new holder during an upgrade.
 SOCKET_NAME_PREFIX = "ear socket "  # This prefix is part of the upgrade protocol. Never change it.
 
 

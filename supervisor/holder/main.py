@@ -42,7 +42,7 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Final
 
 from steadlib.errors import ConflictError, FormatError, SteadError, StorageError, UsageError
@@ -50,7 +50,7 @@ from steadlib.limits import HOLDER_SERVICES_MAX, LISTEN_MAX, SUPERVISOR_EXIT_TIM
 from steadlib.linux import procfs
 from steadlib.linux.system_calls import LIBC
 from steadlib.version import VERSION
-from supervisor.holder import protocol, state_format, upgrade
+from supervisor.holder import protocol, upgrade
 from supervisor.holder.cgroup_setup import find_site
 from supervisor.holder.deadlines import Deadlines
 from supervisor.holder.loop import Loop
@@ -94,7 +94,6 @@ class Holder:
         self._handover = handover
         self._next_interpreter: str | None = None  # The interpreter to exec for a pending upgrade.
         self._next_version = ""
-        self._hides_marker = False  # Whether that version must not find the state's marker.
         self._python = handover.python or sys.executable
         self._pending_signals: list[int] = []
         self._loop = Loop()
@@ -198,12 +197,8 @@ class Holder:
         _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (ORIGINAL_NOFILE_LIMIT, hard_limit))
         try:
-            with state_format.hide_marker(self._state_dir) if self._hides_marker else nullcontext():
-                upgrade.exec_holder(
-                    upgrade.build_command(program, self._state_dir, supervisor_argv),
-                    os.environ,
-                    handover,
-                )
+            command = upgrade.build_command(program, self._state_dir, supervisor_argv)
+            upgrade.exec_holder(command, os.environ, handover)
         except OSError as error:
             raise_descriptor_limit()
             log_message(f"{program}: {error.strerror}; the holder continues with its old version")
@@ -216,22 +211,10 @@ class Holder:
             raise RefusedError("the program path is not absolute")
         supervisor_argv = upgrade.replace_interpreter(self._supervisor.argv, self._python, program)
         command = upgrade.build_command(program, self._state_dir, supervisor_argv)
-        running_services = self._processes.list_running_services()
-        version, refusal_reason = upgrade.check_successor(command, os.environ, running_services)
-        hides_marker = bool(refusal_reason) and state_format.is_marked(self._state_dir)
-        if hides_marker:
-            with state_format.hide_marker(self._state_dir):
-                version, refusal_reason = upgrade.check_successor(
-                    command, os.environ, running_services
-                )
+        version, refusal_reason = upgrade.check_successor(command, os.environ)
         if refusal_reason:
             raise RefusedError(refusal_reason)
-        if hides_marker and not state_format.reads_unmarked_state(version):
-            raise NewerRecordError(
-                f"Stead {version} cannot read the state of a ring that is or has been locked"
-            )
         self._next_interpreter, self._next_version = program, version
-        self._hides_marker = hides_marker
         return {"version": version}
 
     def _shutdown_deadline(self) -> float | None:

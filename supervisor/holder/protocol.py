@@ -118,7 +118,7 @@ class StartRequest:
     no_new_privs: bool = False
     tmp: str | None = None  # The directory to mount as /tmp and /var/tmp, if possible.
     # The steps of steadlib/linux/enter_view.py to apply before switching the user. An unknown kind
-    # of step fails the start, so a new kind needs the wrapper script on older holders.
+    # of step fails the start, so a new kind needs the wrapper script on the previous release.
     view: list[Step] | None = None
     # The path of the sd_notify socket, which the holder binds and passes in NOTIFY_SOCKET.
     notify: str | None = None
@@ -130,7 +130,7 @@ class StartRequest:
     listen: bool | None = None
 
 
-# The supported fields, reported in `hello` so that clients can omit those an older holder lacks.
+# The supported fields, reported in `hello` so that clients can omit those that the holder lacks.
 SUPPORTED_FIELDS = [declared.name for declared in fields(StartRequest)]
 # The fields that cannot be omitted, because a service that sets them would not work. Each value
 # describes such a service in an error message.
@@ -171,7 +171,7 @@ class HeldProcess:
     unknown: bool = False  # Whether the exit status is unavailable.
     adopted: bool = False  # Whether a previous holder started the process.
     cause: str = ""  # An explanation of the exit, in addition to the code or signal.
-    cause_code: str = ""  # A CauseCode. Old holders send only `cause`.
+    cause_code: str = ""  # A CauseCode.
     containment: str = ""  # The mechanism that groups the process with its children.
     # Warnings about limits and privilege settings that could not be applied, so that the process
     # runs with less isolation than was requested.

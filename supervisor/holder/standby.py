@@ -9,7 +9,6 @@ next holder connects, the standby sends it all descriptors and becomes passive a
   receive a notification that the first has already taken.
 - Each state directory has one standby, which runs only while some service is being watched. The
   holder replaces a standby that exits.
-- Older holders do not connect, in which case the standby keeps handling the calls.
 - A bind() call never hangs forever. The service has no duplicate of the seccomp descriptor, so its
   calls fail once both the holder and the standby are gone. An unresponsive standby is killed.
 

@@ -10,8 +10,7 @@ are missing are reopened. All other state is loaded from the process records, as
 crash.
 
 An upgrade is refused before anything changes if the new version cannot start, cannot read the
-records, or would stop the serving instance during a zero-downtime update. `main.py` decides when to
-upgrade.
+records, or is too old. `main.py` decides when to upgrade.
 """
 
 from __future__ import annotations
@@ -26,6 +25,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NoReturn
 
+from steadlib.version import OLDEST_VERSION, is_too_old
 from supervisor.holder.protocol import is_deadline
 
 # The timeout for the new version's `--check`. An interpreter normally starts in 0.1 seconds.
@@ -38,10 +38,9 @@ HANDOVER_VARIABLE = "STEAD_HOLDER_MEMO"
 HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 CHECK_OUTPUT_MAX = 4096
 # Holders of other releases look for these two tokens in the output of `--check`. Never change them.
-# This line of output declares support for two instances of a service.
+# A holder of Stead 0.5.0 needs this line to hand over a service that has two instances.
 TWO_INSTANCES_FEATURE = "two copies"
 HINT_PREFIX = "next:"  # This prefix starts the line that suggests a command after an error.
-NEXT_SUFFIX = "._next"  # The name suffix of a new instance that is not serving yet.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,9 +123,7 @@ def build_command(interpreter: str, state_dir: str, supervisor_argv: Sequence[st
     return [interpreter, *MODULE_ARGS, "--state", state_dir, "--supervisor", *supervisor_argv]
 
 
-def check_successor(
-    argv: Sequence[str], environ: Mapping[str, str], running_services: Sequence[str]
-) -> tuple[str, str]:
+def check_successor(argv: Sequence[str], environ: Mapping[str, str]) -> tuple[str, str]:
     """Run a new holder with `--check` to test whether it can take over the running services.
 
     Return (version, "") on success and ("", reason) on failure. This blocks for up to
@@ -166,10 +163,8 @@ def check_successor(
         return "", f"{argv[0]} cannot take over: {_find_last_error_line(lines)}"
     # The output is the version, followed by one line for each supported feature.
     version, *_ = lines
-    if TWO_INSTANCES_FEATURE not in lines and (
-        reason := _describe_update_conflict(running_services)
-    ):
-        return "", reason
+    if is_too_old(version):
+        return "", f"{argv[0]} is Stead {version}; go back through {OLDEST_VERSION} instead"
     return version.strip(), ""
 
 
@@ -178,24 +173,6 @@ def _find_last_error_line(lines: Sequence[str]) -> str:
         line.strip() for line in lines if line.strip() and not line.strip().startswith(HINT_PREFIX)
     ]
     return error_lines[-1] if error_lines else "it failed without output"
-
-
-def _describe_update_conflict(process_names: Sequence[str]) -> str:
-    """Return why a version that cannot run two instances must not take over now, or "".
-
-    Such a version would continue a zero-downtime update by stopping the serving instance.
-    """
-    updating_services = [
-        name.removesuffix(NEXT_SUFFIX) for name in process_names if name.endswith(NEXT_SUFFIX)
-    ]
-    if not updating_services:
-        return ""
-    service = updating_services[0]
-    hint = f"try again when `stead svc status {service}` shows that the update has finished"
-    return (
-        f"{service} is starting a new instance, and the target version of "
-        f"Stead would stop the instance that is serving: {hint}"
-    )
 
 
 def _read_until_eof(fd: int, deadline: float) -> tuple[bytes, bool]:

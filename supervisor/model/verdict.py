@@ -67,7 +67,7 @@ def judge_process(state: str, health: str | None, *, keeps_failing: bool = False
 def judge_member(member: GroupMember) -> ServiceVerdict:
     if not member.is_reachable:
         return ServiceVerdict.UNREACHABLE
-    health = member.health or ServiceHealth.HEALTHY  # Older versions do not publish their health.
+    health = member.health or ServiceHealth.HEALTHY  # A fact may name none.
     return judge_process(member.state, health, keeps_failing=member.failing)
 
 

@@ -39,7 +39,6 @@ from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.base.condition import ChangeCondition, sleep_until_tick
 from supervisor.base.critical_section import CriticalSection
-from supervisor.compat.older_members import has_older_reader, remove_verifier
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.concurrency.writes import draft_write
 from supervisor.gossip.discovery.follow import DiscoveryRunner
@@ -511,9 +510,6 @@ class Ring:
         and DeniedError if a locked ring does not allow it.
         """
         self._check_write(key)
-        omits_lineage = has_older_reader(self.records, key, body)
-        if omits_lineage and body is not None:
-            body = remove_verifier(body)
 
         def draft() -> list[Record]:
             return draft_write(
@@ -524,7 +520,6 @@ class Ring:
                 expect=expect,
                 revision=self.prover.choose_revision(key) or revision,
                 requested=requested or self.prover.is_request(key),
-                omits_lineage=omits_lineage,
             )
 
         record, is_superseded = await self._commit_draft(key, draft)

@@ -24,7 +24,6 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from steadlib.linux.leftover_processes import Program, may_keep_running
 from supervisor.base import clock
-from supervisor.compat.other_version import get_stead_version
 from supervisor.holder.client.connection import Exited
 from supervisor.holder.protocol import CauseCode
 from supervisor.model.aws_role import ROLE_VARIABLE
@@ -47,6 +46,7 @@ from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import UNLOADED_REASON, ServiceSpec, Topology
 from supervisor.model.storage.record_store import RecordStore
+from supervisor.model.template_rendering.other_version import get_stead_version
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,
@@ -335,7 +335,7 @@ class Service:
 
         `before` holds the digests of the files that the running processes were given.
         """
-        self.records.record_rerendered_digests(after)
+        self.records.save(applied=after)
         for process in self.processes.values():
             process.update_file_digests(before, after)
 

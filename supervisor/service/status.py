@@ -9,9 +9,9 @@ from msgspec import UNSET, structs
 
 from hart.runtime.processes import SECOND_RUN_LOG, get_log_name, get_process_name
 from hart.runtime.resource_limits import DEFAULTS, format_amount
-from steadlib.compat import legacy_text
 from supervisor.base import clock
 from supervisor.base.text import quote_log_lines
+from supervisor.holder.cgroup import is_pids_warning
 from supervisor.model.lifecycle import release_choice
 from supervisor.model.lifecycle.events import BACKOFF_STATES, ServiceHealth, ServiceState
 from supervisor.model.lifecycle.overlap import STATE_DESCRIPTIONS
@@ -171,7 +171,7 @@ def list_unenforced_settings(service: Service) -> list[str]:
         warnings += [
             warning
             for warning in part.run.process.unsupported_features
-            if not (has_default_pids and legacy_text.is_pids_warning(warning))
+            if not (has_default_pids and is_pids_warning(warning))
         ]
     if service.role.unenforced_reason:
         warnings.append(service.role.unenforced_reason)
@@ -197,7 +197,7 @@ def describe_containment(service: Service) -> str | None:
         f"{name} {format_amount(name, number)}"
         for name, number in sorted(service.run.prepared.containment.limits.items())
     )
-    containment = service.run.process.containment or "session only: started by an older holder"
+    containment = service.run.process.containment or "session only"
     return f"{containment}; {limits}"
 
 

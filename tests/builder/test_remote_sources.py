@@ -70,8 +70,9 @@ class Checkout:
             provided_keys=keys,
         )
         with closing(Agent(None, as_root=False, environ=environ)) as agent:
-            agent.is_remote, agent.supports_images = machine == "remote", False
+            agent.is_remote = machine == "remote"
             builder = Builder(agent, source)
+            builder._local_image = None  # The builder fetches any image itself.
             assert Path(builder.artifacts_dir).is_relative_to(home)
             try:
                 release = builder.build_application()

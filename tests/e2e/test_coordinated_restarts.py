@@ -5,18 +5,14 @@ group that the service depends on).
 """
 
 import json
-from contextlib import ExitStack
 
 import pytest
 
-from hart.root import Root
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import GROUP, fleet
 from tests.support.fleet.web_service import TEMPLATE
-from tests.support.ports import free_port
-from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
 from tests.support.supervisor.real_command import stead
-from tests.support.supervisor.real_supervisor import install_package, run_supervisor
+from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = pytest.mark.slow
 
@@ -80,39 +76,3 @@ def test_no_request_fails_for_any_cause_of_a_restart(tmp_path):
         # Releases 2 and 3 have both served requests, and only one host was down at a time.
         assert traffic.report.releases.keys() == {2, 3}
         assert (traffic.report.failed, traffic.report.max_unavailable) == ([], 1)
-
-
-def test_secret_reaches_an_older_version_that_does_not_coordinate_restarts(tmp_path):
-    older = (
-        write_python_wrapper(extract_release("d3c39a4f", tmp_path), tmp_path / "python"),
-        *STEAD,
-    )
-    ports = {name: free_port() for name in ("h1", "h2", "h3")}
-    with ExitStack() as stack:
-        hosts = []
-        for name, port in ports.items():
-            root = Root(tmp_path / name)
-            install_package(root, "t/web/1.0/20260101000000")
-            options = [f"--hostname={name}", f"--listen-gossip=127.0.0.1:{port}"]
-            options += [f"--peer=127.0.0.1:{ports['h1']}", "--own-user", "--no-mdns"]
-            program = older if name == "h3" else ()
-            hosts.append(stack.enter_context(run_supervisor(root, *options, stead=program)))
-            hosts[-1].load("t/web", strategy="rolling", policy={"min_healthy_time": "1s"})
-        first = hosts[0]
-        first.until(
-            "all members are known",
-            lambda: first.send_command("deploy status")["groups"][0]["members"] == 3,
-        )
-        # The first value starts a rollout. The second only causes coordinated restarts, which the
-        # older host h3 cannot confirm, so the command exits with 7 (unavailable).
-        for value, exit_code in (("one", 0), ("two", 7)):
-            arguments = ("config", "apply", "--secret", GROUP, "word", "--for", "h1,h2,h3")
-            result = stead(first.root, *arguments, stdin=value)
-            assert result.returncode == exit_code, result.stderr
-            for host in hosts:
-                host.until(
-                    f"the service starts with {value}",
-                    lambda host=host, value=value: (
-                        host.recorded_events("web")[-1] == f"start {value}"
-                    ),
-                )

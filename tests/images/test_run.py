@@ -30,9 +30,8 @@ import pytest
 from hart.ident import Ident
 from hart.image.owners import get_range_start
 from hart.image.rules import Volumes
-from hart.image.settings import SIGNAL_MARKER
 from hart.root import Root
-from steadlib.errors import ErrorCode, ServiceError, SteadError
+from steadlib.errors import ErrorCode, ServiceError
 from steadlib.linux import procfs
 from steadlib.linux.service_user import list_service_users
 from tests.support.builder.shared_caches import share_downloads
@@ -50,7 +49,6 @@ from tests.support.packages.image_services import (
     stead,
     write_plan,
 )
-from tests.support.released import releases
 from tests.support.supervisor.leading_server import BIND, GROUP, elect_server, greet, load_server
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 from tests.support.waiting import until
@@ -389,22 +387,6 @@ def test_plan_test_command_deletes_the_service_user(root: Root) -> None:
     result = stead(root, "plan", "test", cwd=write_plan(root, 1))
     assert result.returncode == 0, result.stdout + result.stderr
     assert list_service_users(root.path) == [], result.stderr
-
-
-def test_older_supervisor_versions_refuse_an_image_package(root, tmp_path) -> None:
-    release = install_sample(root, 1)
-    # These are the releases before 9d43c1ec, which is the first that runs images.
-    for commit in ("79fb560", "6e80becf", "ef783e63", "d3c39a4f", "89ebd8b4"):
-        directory = tmp_path / commit
-        directory.mkdir()
-        python = releases.write_python_wrapper(
-            releases.extract_release(commit, directory), directory / "python"
-        )
-        with run_supervisor(root, stead=(python, *releases.STEAD)) as old_host:
-            with pytest.raises(SteadError, match=SIGNAL_MARKER):
-                old_host.load(release)
-            assert old_host.send_command("status") == []
-        shutil.rmtree(root.sup)
 
 
 def test_an_unprivileged_user_gets_port_80_and_a_rendered_file(root, host) -> None:

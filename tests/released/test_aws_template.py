@@ -1,4 +1,4 @@
-"""A stack of version 0.4.0 can be updated with today's template for the same options."""
+"""A stack of the previous release can be updated with today's template for the same options."""
 
 import json
 import subprocess
@@ -32,7 +32,7 @@ OPTIONS = {
 
 @pytest.mark.parametrize("case", OPTIONS)
 def test_the_same_options_replace_no_resource(account, case, tmp_path, monkeypatch):
-    code = releases.extract_release("251fe427", tmp_path)
+    code = releases.extract_release(releases.PREVIOUS, tmp_path)
     python = releases.write_python_wrapper(code, tmp_path / "python")
     monkeypatch.chdir(tmp_path)
     (tmp_path / "fleet.toml").write_text(FILE)

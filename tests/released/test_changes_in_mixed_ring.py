@@ -13,7 +13,7 @@ import pytest
 
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
-from steadlib.errors import ServiceError, UnavailableError
+from steadlib.errors import ServiceError
 from tests.support.ports import free_port
 from tests.support.released import releases
 from tests.support.supervisor.real_supervisor import (
@@ -26,7 +26,6 @@ from tests.support.supervisor.real_supervisor import (
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PREVIOUS = "89ebd8b4"
 GROUP = "web.default"
 FIRST, GOOD, BAD = (f"t/web/{number}/20260101000000" for number in (1, 2, 3))
 FILES = {
@@ -78,7 +77,7 @@ class MixedRing:
 @pytest.fixture(params=["new", "old"])
 def ring(request, tmp_path, strategy):
     python = releases.write_python_wrapper(
-        releases.extract_release(PREVIOUS, tmp_path), tmp_path / "python"
+        releases.extract_release(releases.PREVIOUS, tmp_path), tmp_path / "python"
     )
     programs = {"new": STEAD, "old": (python, *releases.STEAD)}
     ports = {name: free_port() for name in programs}
@@ -129,19 +128,8 @@ def test_configurations_secrets_files_and_restarts_complete(ring, tmp_path):
     ring.run("config", "apply", GROUP, "crash=true", code=ServiceError.exit_code)
     ring.until_serving(word="good", crash=False)
 
-    # The older member cannot confirm a replaced secret, so the current client reports an error.
-    unconfirmed = UnavailableError.exit_code if ring.program == STEAD else 0
-    for password, code in (("first secret", 0), ("second secret", unconfirmed)):
-        ring.run(
-            "config",
-            "apply",
-            "--secret",
-            GROUP,
-            "password",
-            "--for=new,old",
-            stdin=password,
-            code=code,
-        )
+    for password in ("first secret", "second secret"):
+        ring.run("config", "apply", "--secret", GROUP, "password", "--for=new,old", stdin=password)
         ring.until_serving(password=password)
 
     (tmp_path / "motd").write_text("hello")

@@ -1,4 +1,4 @@
-"""Upgrade a running fleet from the first release with fleet files, one host at a time.
+"""Upgrade a running fleet from the previous release, one host at a time.
 
 tests/support/released/fleet.py describes the fleet. To test a change in a fleet of mixed versions,
 upgrade some of its hosts, and then call `fleet.apply`.
@@ -11,7 +11,7 @@ from subprocess import CompletedProcess
 
 import pytest
 
-from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError, UnavailableError
+from steadlib.errors import EXIT_DIFFERS, ServiceError
 from steadlib.version import VERSION
 from tests.support.released.fleet import (
     GOOD_FILE,
@@ -22,18 +22,24 @@ from tests.support.released.fleet import (
     run_fleet,
 )
 from tests.support.released.locked_hosts import CURRENT, Installations
+from tests.support.released.releases import PREVIOUS, TOO_OLD
 from tests.support.released.stored import matches
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-RELEASE = "251fe427"
 # This edit changes both the configuration and the spec of `web`.
 CHANGED_FILE = GOOD_FILE.replace('"served"', '"changed"').replace("nofile = 512", "nofile = 1024")
 
 
-@pytest.fixture
-def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    with run_fleet(tmp_path, Installations(tmp_path), RELEASE) as running_fleet:
+@pytest.fixture(params=[PREVIOUS, TOO_OLD])
+def fleet(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Fleet]:
+    """Run a fleet of the previous release. One that is older has its document in format 1."""
+    with run_fleet(tmp_path, Installations(tmp_path), request.param) as running_fleet:
+        if request.param != PREVIOUS:
+            for machine in running_fleet.machines.values():
+                machine.switch(PREVIOUS)
+            for name in SERVICES:
+                running_fleet.until_healthy(name)
         yield running_fleet
 
 
@@ -96,43 +102,15 @@ def test_an_upgrade_restarts_nothing_and_the_file_still_applies(fleet: Fleet) ->
     assert fleet.read_instances() == instances
 
 
-def test_a_host_with_the_old_version_keeps_serving_until_its_upgrade(fleet: Fleet) -> None:
+@pytest.mark.parametrize("fleet", [PREVIOUS], indirect=True)
+def test_the_previous_command_line_changes_a_partly_upgraded_fleet(fleet: Fleet) -> None:
     upgrade_without_restarts(fleet, "h2", "h1")
-    instances, starts = fleet.read_instances(), read_web_starts(fleet)
-    history = fleet.read_status()["history"]
-
-    fleet.apply(REJECTED_FILE, on="h3", client=RELEASE, code=ServiceError.exit_code)
-    for file in (REJECTED_FILE, CHANGED_FILE):  # The unchanged file would get the new defaults.
-        refusal = fleet.apply(file, "--yes", on="h3", client=CURRENT, code=ConflictError.exit_code)
-        assert "too old" in refusal.stderr
-    assert fleet.read_status()["history"] == history
-    fleet.apply(REJECTED_FILE, on="h1", client=CURRENT, code=ServiceError.exit_code)
-    assert fleet.read_instances() == instances
-
-    result = fleet.apply(CHANGED_FILE, "--yes", "--wait=90", code=UnavailableError.exit_code)
-    assert "h3: Stead is too old" in result.stderr
-    assert "stead sup upgrade on h3" in result.stderr
-    assert fleet.read_instances() == instances  # The group's rollout waits for the upgrade.
-
-    fleet.machines["h3"].switch(CURRENT)
-    until_matching(fleet)
-    assert read_web_starts(fleet) == {name: [*starts[name], "changed 1024"] for name in SERVICES}
-    assert "nothing to do" in fleet.apply(CHANGED_FILE, on="h3").stderr
-
-
-def test_the_old_command_line_changes_an_upgraded_fleet(fleet: Fleet) -> None:
-    """That client stores the configuration first, so an instance may briefly run only that half."""
-    upgrade_without_restarts(fleet, *SERVICES)
     databases = read_databases(fleet)
 
-    fleet.apply(CHANGED_FILE, "--yes", client=RELEASE)
+    fleet.apply(CHANGED_FILE, "--yes", client=PREVIOUS)
 
     assert {lines[-1] for lines in read_web_starts(fleet).values()} == {"changed 1024"}
     assert read_databases(fleet) == databases
-    until_matching(fleet)
-    assert list_steps(fleet.apply(CHANGED_FILE, "--dry-run", "--json", client=RELEASE)) == []
-    plan = fleet.apply(CHANGED_FILE, "--dry-run", "--json", code=EXIT_DIFFERS)
-    assert list_steps(plan) == [("defaults", [])]
 
 
 def test_reverting_the_rejected_change_restarts_nothing(fleet: Fleet) -> None:

@@ -1,8 +1,7 @@
 """Test upgrades and downgrades of Stead in a locked ring.
 
 A locked ring is a cluster that accepts only changes that are signed by a listed operator. A host
-needs a signed permit to run a service group. Releases that predate locking must refuse such a
-ring's state. The `operators` fixture manages the operators' keys.
+needs a signed permit to run a service group. The `operators` fixture manages the operators' keys.
 """
 
 from contextlib import ExitStack
@@ -10,17 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from steadlib.errors import DeniedError, FormatError, ServiceError, UnavailableError
+from steadlib.errors import DeniedError, UnavailableError
 from supervisor.holder.state_format import get_marker_path
-from tests.support.released.locked_hosts import CURRENT, PREVIOUS, Installations, Machine
+from tests.support.released.locked_hosts import CURRENT, Installations, Machine
+from tests.support.released.releases import PREVIOUS
 from tests.support.ring.operator_keys import OperatorAccounts
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-RELEASES_WITHOUT_LOCKING = ("79fb560", "6e80becf", "ef783e63", "d3c39a4f")
-OLDER = RELEASES_WITHOUT_LOCKING[-1]
 GROUP = "web.default"
-REFUSED = FormatError.exit_code
 ROLLING = {"strategy": "rolling", "policy": {"min_healthy_time": "1s"}}
 
 
@@ -57,73 +54,8 @@ def lock_between_changes(machine, operators):
 
 
 def wait_for_format_marker(machine):
-    """Wait for the marker file that makes older releases refuse this root directory."""
+    """Wait for the marker file that gives this root directory the format of a locked ring."""
     machine.host.until("the format marker exists", Path(get_marker_path(machine.root.sup)).exists)
-
-
-def read_state(machine):
-    """Return the contents of the supervisor's files, except LOCK, which changes on every start."""
-    files = (path for path in machine.root.sup.rglob("*") if path.is_file())
-    return {path: path.read_bytes() for path in files if path.name != "LOCK"}
-
-
-def test_older_releases_refuse_a_root_that_the_previous_release_has_locked(launch, operators):
-    machine = launch("a", PREVIOUS)
-    lock_between_changes(machine, operators)
-    machine.switch(CURRENT)
-    wait_for_format_marker(machine)
-    pids = machine.host.send_command("sup status")["pid"], machine.host.service_status("web")["pid"]
-    for release in RELEASES_WITHOUT_LOCKING:
-        machine.switch(release, client=CURRENT, code=REFUSED)
-    # A released client has only one exit code for all refused version changes.
-    machine.switch(OLDER, code=ServiceError.exit_code)
-    assert (
-        machine.host.send_command("sup status")["pid"],
-        machine.host.service_status("web")["pid"],
-    ) == pids
-
-    machine.host.stop()
-    state = read_state(machine)
-    for release in RELEASES_WITHOUT_LOCKING:
-        machine.run("sup", "run", *machine.options, version=release, code=REFUSED)
-    assert read_state(machine) == state
-    machine.run("sup", "run", "t/web", *machine.options, version=OLDER, code=REFUSED)
-    machine.boot(CURRENT)
-    machine.until_serving("web", "current")
-
-
-def test_older_release_refuses_state_and_snapshots_of_a_formerly_locked_ring(
-    launch, operators, tmp_path
-):
-    """The snapshot "plain" predates the lock, while "proven" contains signed records."""
-    machine = launch("a", CURRENT)
-    machine.host.apply("db.default", 1, 'word = "plain"', wait_s=0)
-    machine.run("ring", "snapshot", "save", tmp_path / "plain")
-    lock_between_changes(machine, operators)
-    machine.run("ring", "unlock")
-    machine.run("ring", "snapshot", "save", tmp_path / "proven")
-    new_member = launch("b", CURRENT, peer=machine)
-    for member in (new_member, machine):
-        wait_for_format_marker(member)
-        member.switch(OLDER, client=CURRENT, code=REFUSED)
-        member.host.stop()
-
-    older = launch("c", OLDER, peer=machine)
-    older.run("ring", "snapshot", "restore", tmp_path / "proven", code=REFUSED)
-    assert older.host.send_command("ring records", prefix="group/")["rows"] == []
-    older.run("ring", "snapshot", "restore", tmp_path / "plain")
-
-
-@pytest.mark.parametrize("is_option", [False, True])
-def test_host_with_pinned_operators_cannot_downgrade_to_a_release_without_locking(
-    launch, operators, is_option
-):
-    path = operators.write_file("ann")
-    machine = launch("a", CURRENT, *([f"--operators={path}"] if is_option else []))
-    if not is_option:
-        machine.run("ring", "lock", "--pin", path)
-    wait_for_format_marker(machine)
-    machine.switch(OLDER, client=CURRENT, code=REFUSED)
 
 
 def test_locked_host_can_downgrade_to_the_previous_release(launch, operators):
@@ -185,7 +117,7 @@ def test_a_locked_ring_is_upgraded_host_by_host_and_keeps_its_permits(launch, op
     c.host.send_command("stop", name="idle")
     wait_for_members(machines, web=3)
     a.run("ring", "lock", operators.write_file("ann", "bob", extra="any-host open.default"))
-    tokens = {}  # That release stores no issuer, so only its name ties a token to an operator.
+    tokens = {}
     for name in ("ann", "bob"):
         operators.log_in(name)
         tokens[name] = a.run("sup", "token", "create", "--name", name).strip()

@@ -1,19 +1,18 @@
 """Test the backward compatibility that docs/reference/compatibility.md promises.
 
-This directory has three recordings of each release: `surface-*` lists its commands, routes and
-Python API, `observed-*` has the keys and types of its output, and `stored-*` has data it wrote.
+`surface-*` lists the commands, routes and Python API of the previous release, and `observed-*` has
+the keys and types of its output. `stored-*` has the data that each release wrote.
 """
 
 from __future__ import annotations
 
 import json
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 
 from tests.support.released.observe import find_shape_changes, observe
-from tests.support.released.releases import RELEASES
+from tests.support.released.releases import PREVIOUS, RELEASES
 from tests.support.released.stored import StoredData, matches
 from tests.support.released.surface import (
     Row,
@@ -28,17 +27,6 @@ HERE = Path(__file__).parent
 
 def get_release_name(path: Path) -> str:
     return path.stem.partition("-")[2]
-
-
-ALLOWED_DIFFERENCES = {  # These differences are intentional bug fixes.
-    # Relocatable packages used to record their build root. Without the file, it defaults to /hab.
-    ".package.files.BUILD_ROOT: is gone",
-    # 0.4.0 set this variable, which overrides an application's choice of certificate authorities.
-    *(
-        f".service.hooks.{hook}.REQUESTS_CA_BUNDLE: is gone"
-        for hook in json.loads((HERE / "observed-251fe427.json").read_text())["service"]["hooks"]
-    ),
-}
 
 
 @pytest.fixture(scope="module")
@@ -56,17 +44,13 @@ def test_released_commands_routes_and_python_api_are_still_compatible(
 
 
 def test_manual_lists_exactly_the_released_public_modules() -> None:
-    """A moved module is listed under its current name. Modules that became packages are ignored."""
     released_names = {
         row["name"].partition(":")[0]
         for file in HERE.glob("surface-*.jsonl")
         for row in map(json.loads, file.read_text().splitlines())
         if row["kind"] in ("class", "function")
     }
-    modules = [import_module(module) for module in released_names]
-    assert {
-        module.__name__ for module in modules if not hasattr(module, "__path__")
-    } == stable_modules()
+    assert released_names == stable_modules()
 
 
 @pytest.mark.parametrize(
@@ -123,9 +107,7 @@ def test_machine_readable_output_is_compatible_with_every_release(
         differences = find_shape_changes(
             json.loads(release.read_text()), json.loads(json.dumps(current))
         )
-        assert [
-            difference for difference in differences if difference not in ALLOWED_DIFFERENCES
-        ] == [], release.name
+        assert differences == [], release.name
 
 
 @pytest.mark.slow
@@ -138,15 +120,11 @@ def test_data_stored_by_a_release_is_still_readable(checks_file: Path, tmp_path:
 
 def test_each_release_has_all_recordings() -> None:
     """A missing file would silently disable the checks for that release."""
-    for kind, extension in (
-        ("surface", "jsonl"),
-        ("observed", "json"),
-        ("stored", "toml"),
-        ("stored", "tar.xz"),
-    ):
-        assert {path.name for path in HERE.glob(f"{kind}-*.{extension}")} == {
-            f"{kind}-{release}.{extension}" for release in RELEASES
-        }
+    assert (HERE / f"surface-{PREVIOUS}.jsonl").exists()
+    assert (HERE / f"observed-{PREVIOUS}.json").exists()
+    assert {path.name for path in HERE.glob("stored-*.tar.xz")} == {
+        f"stored-{release}.tar.xz" for release in RELEASES
+    }
 
 
 @pytest.mark.parametrize(

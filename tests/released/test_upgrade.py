@@ -1,4 +1,4 @@
-"""Upgrade a running supervisor from each earlier release and back, without service restarts."""
+"""Upgrade a running supervisor from the previous release and back, without service restarts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hart.root import Root
 from tests.support.build_cache import build_once
 from tests.support.ports import free_port
 from tests.support.released.locked_hosts import CURRENT, Installations
-from tests.support.released.releases import RELEASES, STEAD
+from tests.support.released.releases import PREVIOUS, RELEASES, STEAD
 from tests.support.supervisor.real_depot import KEY
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
@@ -124,9 +124,9 @@ def current_packages(
 @pytest.mark.parametrize(
     ("release", "built_by"),
     [
-        *(pytest.param(release, RELEASES, id=release) for release in RELEASES),
+        pytest.param(PREVIOUS, RELEASES, id="all-packages"),
         # `make test` runs this case, which omits the packages of the other releases.
-        pytest.param("5c25f994", ["5c25f994"], id="newest-only"),
+        pytest.param(PREVIOUS, [PREVIOUS], id="newest-only"),
     ],
 )
 def test_upgrade_and_downgrade_restart_no_service(
@@ -235,17 +235,7 @@ def test_upgrade_and_downgrade_restart_no_service(
             assert collect_pids() == pids
 
 
-@pytest.mark.parametrize(
-    ("client", "server"),
-    [
-        *((CURRENT, release) for release in RELEASES),
-        ("ef783e63", CURRENT),
-        ("89ebd8b4", CURRENT),
-        ("9d43c1ec", CURRENT),
-        ("251fe427", CURRENT),
-        ("5c25f994", CURRENT),
-    ],
-)
+@pytest.mark.parametrize(("client", "server"), [(CURRENT, PREVIOUS), (PREVIOUS, CURRENT)])
 def test_the_service_commands_work_with_a_supervisor_of_another_version(
     client: str, server: str, pythons: Mapping[str, str], tmp_path: Path
 ) -> None:

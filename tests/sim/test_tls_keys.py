@@ -23,7 +23,6 @@ from supervisor.features.certificates.certificate_watch import check_certificate
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.certificates.pem import new_key
 from supervisor.features.projects.record import Member, Record
-from supervisor.model.groups import facts
 from supervisor.model.messages.host_file import GetGroupVersions
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.certificates.self_signed import certificate_for
@@ -41,12 +40,12 @@ SHOP, BLOG = "www.shop.test", "www.blog.test"
 class ProjectHost(Host):
     """A project's connection to a simulated host."""
 
-    snapshots, supports_snapshots = Snapshots(), False
+    snapshots = Snapshots()
 
     def __init__(self, host):
         self.host, self.label, self.services = host, host.name, {}
         self.member_id = host.internals.sys.member_id
-        self.id, self.supports_isolation = host.name, True
+        self.id = host.name
 
     def call(self, operation, **_):
         if isinstance(operation, ListVersions):
@@ -239,22 +238,6 @@ def test_host_that_cannot_read_the_acme_account_gets_no_restricted_key(ring):
     for option in ("--all", "--for=h2"):
         result = b.stead("certificate", "hosts", PROXY_GROUP, SHOP, option)
         assert result.returncode == DeniedError.exit_code
-
-
-def test_keys_stay_shared_while_a_proxy_runs_on_an_older_host(ring, monkeypatch):
-    a, b, c = ring.fleet.hosts
-    with monkeypatch.context() as patch:
-        # h3 restarts as an older Stead version that does not support restrictions.
-        patch.setattr(facts, "SUPPORTED_FEATURES", (facts.INTEGRITY_FEATURE,))
-        c.restart()
-        ring.fleet.wait(10)
-        deploy("shop", [a, b])
-        ring.assert_key_holders(SHOP, a, b, c)
-    for host in (a, b, c):
-        host.restart()
-    ring.fleet.wait(10)
-    deploy("shop", [a, b])
-    ring.assert_key_holders(SHOP, a, b)
 
 
 def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, monkeypatch):

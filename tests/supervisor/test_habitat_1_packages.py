@@ -3,8 +3,7 @@
 import pytest
 
 from hart.root import Root
-from supervisor.compat import other_version
-from supervisor.model.template_rendering import templates
+from supervisor.model.template_rendering import other_version, templates
 from tests.support.supervisor.real_supervisor import DEFAULT_TOML, install_package
 from tests.support.supervisor.simulated_supervisor import simulated
 

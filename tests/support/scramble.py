@@ -19,7 +19,7 @@ from tests.support.paths import PROJECT
 
 MARKER = "^"
 # These files contain the phrases of old releases, and fragments of generated Python code.
-UNCHANGED_FILES = {"legacy_text.py", "compiler.py"}
+UNCHANGED_FILES = {"compiler.py"}
 # The program's name, options, paths and placeholders are not wording.
 WORD = re.compile(r"(?<![^\s(])(?!stead\b)[A-Za-z][a-z-]*[a-z](?=[:;,.?)]?(?:\s|$))")
 ENGLISH = re.compile(

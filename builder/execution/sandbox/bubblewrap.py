@@ -28,9 +28,8 @@ class Identity(Struct, frozen=True, kw_only=True):
     """The user and privileges with which steps run.
 
     If `uses_dedicated_user` is true, steps run as a dedicated sandbox user instead of the caller.
-    `caller_is_root` means that the caller is root, in which case steps may change file ownership,
-    as they could in earlier Stead releases. If `strict` is true, only the build directories are
-    writable.
+    `caller_is_root` means that the caller is root, in which case steps may change file ownership.
+    If `strict` is true, only the build directories are writable.
     """
 
     uses_dedicated_user: bool

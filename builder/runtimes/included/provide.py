@@ -18,7 +18,6 @@ from functools import cache
 from pathlib import Path
 from typing import Final, Protocol
 
-from builder.compat import pip
 from builder.conda.lock import LOCK_NAME, write_lock
 from builder.execution.builddir import lock_shared_package
 from builder.execution.deps import install, is_revoked, try_install
@@ -32,6 +31,7 @@ from builder.plan.runtime_series import (
     choose_versions,
 )
 from builder.plan.source import Scheme
+from builder.runtimes.included import pip
 from builder.runtimes.included.conda_program import add_extensions, solve_program
 from builder.runtimes.included.versions import (
     PROGRAMS,

@@ -19,7 +19,7 @@ from typing import Final
 
 from depot.server.access import Role, get_inviter_role
 
-# Older Stead releases can read this schema, as they ignore the tables in ADDED_TABLES.
+# A table in ADDED_TABLES keeps the version, because the previous release ignores it.
 VERSION: Final = 1
 MIN_SQLITE_VERSION: Final = (3, 24, 0)  # Required for `ON CONFLICT DO NOTHING`.
 # Required to open catalogs created by the first release of Stead.
@@ -464,9 +464,9 @@ CREATE TABLE group_exceptions (
 );
 """)
 
-# Schema additions made by later Stead releases, keyed by the first table that each creates. Older
-# releases ignore these tables but must still be able to delete an origin, so new references to
-# `origins` must use ON DELETE CASCADE.
+# Schema additions made by later Stead releases, keyed by the first table that each creates. The
+# previous release ignores a new table but must still be able to delete an origin, so new references
+# to `origins` must use ON DELETE CASCADE.
 ADDED_TABLES: Final = {
     "stead_files": STEAD_FILES,
     "package_settings": PACKAGE_SETTINGS,

@@ -1,7 +1,7 @@
 """Optional offloading of downloads to the object store or to nginx.
 
 A client is redirected to the object store only if it asks for a redirect, because Habitat's client
-and older Stead clients cannot use one. The signed URL grants access by itself, so it is short-lived
+cannot use one. The signed URL grants access by itself, so it is short-lived
 and is issued only for packages that the request may see.
 
 nginx receives the path of a file only if it announces support for X-Accel-Redirect and the depot

@@ -75,7 +75,7 @@ def list_services(
             is_current = bool(row["is_reachable"]) and row["reported_us"] >= due_us
             for group, ident in json.loads(row["services"]).items():
                 services.append(HostedService(row["ring"], group, row["name"], ident, is_current))
-    # Older supervisors report only the hosts of each release.
+    # Some stored reports name only the hosts of each release.
     known = {(service.ring, service.host, service.package) for service in services}
     for row in reader.fetch_all("SELECT * FROM running_releases WHERE reported_us >= ?", since_us):
         for host in json.loads(row["hosts"]) if row["origin"] in origins else ():

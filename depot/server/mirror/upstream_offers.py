@@ -9,6 +9,7 @@ upstream.py.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from depot.channels import UNSTABLE
 from depot.client.responses import Notice
@@ -19,7 +20,9 @@ from depot.server.lifecycle import notices
 from depot.server.request import UpstreamQuery
 from hart.artifact import FORMAT
 from hart.ident import Ident
-from steadlib.compat.legacy_text import YANKED_BY_MIRROR
+
+# The catalog stores this reason, by which a mirror recognizes its own yanks. Never change it.
+YANKED_BY_MIRROR: Final = "the depot that this one follows does not offer it any more"
 
 
 def find_local(reader: SqliteReader, query: UpstreamQuery) -> Ident | None:

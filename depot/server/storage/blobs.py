@@ -31,8 +31,6 @@ from steadlib import limits
 from steadlib.errors import NotFoundError, StorageError
 from steadlib.files import fsync_dir, inherit_owner, is_out_of_space, make_dirs, write_atomic
 
-# January 2038, the latest timestamp that every file system can store.
-FAR_FUTURE_S: Final = 2**31 - 1
 _CHECKSUM_PATTERN = re.compile(r"[0-9a-f]{64}")
 EUCLEAN = getattr(errno, "EUCLEAN", errno.EIO)  # macOS lacks this error number.
 # Errors that indicate a disk failure.
@@ -97,16 +95,6 @@ class DirectoryBlobs:
             # Sync even if the blob existed, as the upload that created it may not have done so yet.
             _fsync_dir(path.parent)
         staged.discard()
-
-    def protect_from_legacy_gc(self, checksum: str) -> None:
-        """Protect a blob from garbage collection by older Stead releases.
-
-        Those releases delete old blobs that the `packages` table does not reference, so the blob's
-        modification time is set to the future.
-        """
-        path = self._path(checksum)
-        with translate_disk_errors(path):
-            os.utime(path, (FAR_FUTURE_S, FAR_FUTURE_S))
 
     def open(self, checksum: str) -> BinaryIO:
         """Open a blob as a file with a real descriptor, or raise NotFoundError."""

@@ -147,9 +147,6 @@ class ObjectBlobs:
         with self._translate_errors(checksum):
             return self._size(checksum)
 
-    def protect_from_legacy_gc(self, checksum: str) -> None:
-        """Do nothing, because older Stead releases do not support object stores."""
-
     def open(self, checksum: str) -> BinaryIO:
         """Download a blob to an anonymous temporary file and verify its checksum."""
         with translate_disk_errors(self._tmp):

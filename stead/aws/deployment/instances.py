@@ -35,7 +35,6 @@ from stead.fleet.aws_roles import AwsSettings
 from stead.fleet.cloud import Instance
 from stead.fleet.fleet_file import FleetFile
 from stead.hosts.login import Login
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.hosts.ssh import Ssh
 from steadlib.errors import InputError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import write_atomic
@@ -136,8 +135,6 @@ class Instances(ExitStack):
         try:
             if not is_restricted:  # The restricted user can run nothing but the agent.
                 ssh.become_root()
-            if instance is not None and not instance.settings:  # Older agents need the directory.
-                ssh.run('mkdir -p -m 700 "$1"', PROJECTS_DIR)
         except BaseException:
             ssh.close()
             raise

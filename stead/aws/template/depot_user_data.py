@@ -1,7 +1,7 @@
 """Generate the EC2 user data that prepares the storage of the depot and starts it.
 
-The script runs its programs by their released paths. A stack can install an older release, and any
-change to the script replaces the depot's instance.
+Any change to the script replaces the depot's instance, so it runs its programs through the entry
+points in supervisor/aws and supervisor/clouds, whose names never change.
 """
 
 from __future__ import annotations

@@ -78,7 +78,6 @@ def connect(text: str) -> Iterator[RebootedHosts]:
             file=fleet.source,
             last_label=members[0].label,
             status_command="stead fleet status",
-            upgrade_command="stead apply fleet.toml",
             reboot_command="stead host reboot",
             lock=partial(connections.lock, connections.entries, "host reboot"),
             select_jobs=partial(select_jobs, members),

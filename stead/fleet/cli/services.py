@@ -21,8 +21,7 @@ from stead.fleet.selector import selector_option
 from stead.fleet.ssh.connections import Connections
 from stead.hosts import dashboard
 from stead.hosts.dashboard_tunnel import serve_signed_in
-from stead.hosts.logs import log_options, normalize_since, show_merged_logs
-from stead.hosts.old_agent import format_logs_command
+from stead.hosts.logs import format_logs_command, log_options, normalize_since, show_merged_logs
 from stead.hosts.operations import ReadLogs
 from stead.hosts.options import show_equivalent_command
 from stead.hosts.preflight import PROGRAM

@@ -13,7 +13,6 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import place_services
 from stead.fleet.ring import Ring, RingState
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.planning_messages import GroupDraft, ReadNeeds
 
@@ -23,10 +22,10 @@ def fetch_needs(
 ) -> dict[str, PackageNeeds]:
     """Return the needs by service. A package that cannot be read keeps its earlier ones."""
     earlier = state.fleet.declaration.needs
-    # An older supervisor cannot read needs, and a file that implies nothing can do without them.
+    # A file that implies nothing can do without them.
     may_split_data = any(len(hosts) > 1 for hosts in place_services(declaration, state).values())
     is_needed = earlier or may_split_data or _may_imply_settings(fleet, declaration)
-    if state.fleet.format < FORMAT or not is_needed:
+    if not is_needed:
         return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}
     drafts = {

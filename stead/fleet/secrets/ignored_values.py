@@ -75,7 +75,7 @@ def _compare(ring: Ring, inputs: Inputs, values: Mapping[str, str]) -> dict[str,
             if name not in results and (stored := inputs.find_secret(key))
             if reader in stored.readers
         }
-        with suppress(SteadError):  # For example, the reader has an earlier version of Stead.
+        with suppress(SteadError):  # For example, the reader has Stead 0.5.0.
             for locations in batched(names, BATCH_SIZE, strict=False):
                 batch = {location: values[names[location]] for location in locations}
                 reply = ring.send_to(reader, _build_request(inputs, reader, batch))

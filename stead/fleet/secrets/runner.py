@@ -46,9 +46,7 @@ from stead.fleet.steps import StepLog
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
-    ErrorCode,
     NotFoundError,
-    SteadError,
     UnavailableError,
     joined,
 )
@@ -56,7 +54,6 @@ from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.messages import AwaitFleet
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
@@ -147,17 +144,7 @@ class SecretRunner:
     def _leave_consent(self, action: AddHosts) -> None:
         for reader, keys in action.keys_by_reader.items():
             request = ConsentToReaders(group=action.group, member_ids=action.member_ids, keys=keys)
-            try:
-                self._ring.send_to(reader, request)
-            except SteadError as error:
-                if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-                    raise
-                (name,) = self._plan.inputs.state.name_members([reader])
-                raise UnavailableError(
-                    action.step.subject,
-                    f"cannot be added, because Stead is too old on {name}; nothing was published",
-                    next="run stead sup upgrade on that host",
-                ) from None
+            self._ring.send_to(reader, request)
 
     def _finish_addition(self, action: AddHosts) -> None:
         """Wait until the present readers have encrypted the secrets for the new hosts."""
@@ -283,9 +270,9 @@ class SecretRunner:
             self._ring.send(AwaitFleet(revision=revision, wait_s=wait_s, secret_stamps=stamps))
 
     def _store_together(self, values: list[StoreFleetSecret]) -> None:
-        """Use one request, unless the host is too old for it or the values are too large."""
+        """Use one request, unless the values are too large."""
         fits = sum(len(value.body) for value in values) <= CONTROL_FRAME_MAX // 2
-        if fits and self._plan.inputs.state.fleet.format >= FORMAT:
+        if fits:
             self._ring.send(StoreFleetSecrets(values=values))
             return
         for value in values:

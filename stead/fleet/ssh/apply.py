@@ -129,7 +129,7 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)
     if options.dry_run:
         if members := setup.list_members():
-            setup.choose_contact(members, skips_old=True)  # The setup would upgrade them.
+            setup.choose_contact(members)
         return steps
     undo_steps = []
     if steps and state is not None and options.clone is not None and not options.may_undo:

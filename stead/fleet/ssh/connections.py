@@ -33,6 +33,7 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
+from steadlib.version_check import require_supported_version
 from steadlib.wire import decode_map, encode
 from supervisor.base.control.client import (
     PartCallback,
@@ -209,6 +210,7 @@ class Connections(ExitStack):
     def survey(self, entry: str) -> HostSurvey:
         """Inspect a host, which need not have Stead."""
         survey = HostSurvey.parse(self.log_in(entry).run(SURVEY_SCRIPT))
+        require_supported_version(entry, survey.system.stead_version)
         if entry not in self._names:
             self._record_name(entry, survey.hostname)
         return survey
@@ -300,7 +302,7 @@ class Connections(ExitStack):
     def list_removed_hosts(self, contact: HostConnection) -> set[str]:
         """Return the IDs of the members that are not listed and have no role, and print them."""
         removed = {}
-        with suppress(SteadError):  # An older supervisor has no declaration.
+        with suppress(SteadError):  # The steps that need the host report its failure.
             state = contact.send(GetFleet())
             listed = {host.member_id for host in state.declaration.hosts.values()}
             listed |= {agent.member_id for agent in self._agents.values()}

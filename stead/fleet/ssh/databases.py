@@ -16,7 +16,7 @@ from stead.hosts.database.operations import BoundDatabase
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.pause import Application, Instance
 from stead.hosts.running_jobs import Scope
-from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
+from steadlib.errors import NotFoundError, UnavailableError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.messages import GetFleet
@@ -70,9 +70,6 @@ class FleetDatabases:
     def locate(self, service: str | None, kind: str | None) -> Database:
         service, kind, group = choose_bind(self._declaration, service, kind)
         host = self._find_server_host(group)
-        if not host.supports_bound_databases:
-            cause = "runs a version of Stead without this command"
-            raise ConflictError(host.shown_name, cause, next="stead apply fleet.toml")
         return Database(host, service, kind, self._read_names(service, kind, group))
 
     def lock(self, command: str) -> None:

@@ -29,7 +29,7 @@ from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
-from steadlib.errors import ConflictError, DeniedError, ErrorCode, SteadError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.fleet.core.declaration import Declaration
@@ -150,20 +150,12 @@ class Setup:
             connections.try_each(self.survey_host)
         self.programs.upgrade_services()
 
-    def choose_contact(self, entries: list[str], *, skips_old: bool = False) -> None:
-        """Choose the member with the newest declaration, or else the one with the most peers.
-
-        With `skips_old`, a host whose Stead does not know fleets is passed over without a failure.
-        """
+    def choose_contact(self, entries: list[str]) -> None:
+        """Choose the member with the newest declaration, or else the one with the most peers."""
         ranks: dict[str, tuple[int, int]] = {}
 
         def rank(entry: str) -> None:
-            try:
-                state = self.connections.open_member(entry).send(GetFleet())
-            except SteadError as error:
-                if skips_old and error.error_code == ErrorCode.UNKNOWN_COMMAND:
-                    return
-                raise
+            state = self.connections.open_member(entry).send(GetFleet())
             ranks[entry] = state.revision, sum(host.is_reachable for host in state.hosts)
 
         self.connections.try_each(rank, entries)

@@ -22,7 +22,7 @@ from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.killed_processes import KillReport
 from stead.hosts.running_jobs import Scope
 from steadlib.cli.live_line import show_still_running
-from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError, UnavailableError
+from steadlib.errors import ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.lifecycle.order import stop_order
@@ -75,13 +75,7 @@ def survey_hosts(connections: Connections, entries: Sequence[str]) -> dict[str, 
     rules.check_membership(connections.fleet.name, surveys)
 
     def check(entry: str) -> None:
-        try:
-            connections.open_agent(entry).call(StopHost(dry_run=True))
-        except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-                raise
-            cause = "runs a version of Stead that is too old for this command"
-            raise ConflictError(entry, cause, next="stead apply fleet.toml") from None
+        connections.open_agent(entry).call(StopHost(dry_run=True))
 
     map_concurrently(surveys, check)
     return surveys
@@ -109,7 +103,7 @@ def _list_purged_data(connections: Connections, entry: str) -> list[str]:
     except SteadError as error:
         if error.error_code != ErrorCode.UNKNOWN_COMMAND:
             raise
-        return [str(DEFAULT_ROOT)]  # An older host cannot list what is in it.
+        return [str(DEFAULT_ROOT)]  # Stead 0.5.0 cannot list what is in it.
 
 
 def select_jobs(connections: Connections, entries: Iterable[str], wait_s: float) -> Scope:
@@ -149,7 +143,7 @@ def end_jobs(scope: Scope) -> None:
         try:
             hosts[job.host].send(StopJob(name=job.service, process=job.process))
         except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older host does not wait.
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # Stead 0.5.0 does not wait.
                 raise
 
 
@@ -177,7 +171,7 @@ def stop_clients(hosts: Collection[HostConnection], *, may_interrupt: bool) -> N
 
     def read_specs(host: HostConnection) -> None:
         with require_order(host):
-            host.send(BeginShutdown(services=[], dry_run=True))  # An older host refuses this.
+            host.send(BeginShutdown(services=[], dry_run=True))  # Stead 0.5.0 refuses this.
             declared = host.send(GetFleet()).declaration.services
             specs.update({name: service.parse() for name, service in declared.items()})
 

@@ -72,11 +72,7 @@ from supervisor.model.messages.service_status import GetStatus
 
 # Notes are limited because an application's users can upload any number of corrupt files.
 NOTES_MAX: Final = 10
-# Versions of Stead that predate the backup format number would skip the dumps in `servers/`.
-# Listing an unknown kind of server under "servers" makes them reject the backup before they change
-# anything.
-OLD_VERSION_GUARD: Final = ["a newer format (upgrade Stead)"]
-# Older versions can restore the first format, and must refuse a backup that needs the log archive.
+# A backup that needs the log archive has its own format.
 FORMAT_WITH_DUMPS: Final = 2
 FORMAT_WITHOUT_DUMP: Final = 3
 
@@ -263,8 +259,6 @@ def save_backup(
             _add_files(subject, settings, report)
         if data.files_service and data.servers:  # Only such a set has a whole application.
             report_missing_data(data.locate(data.files_service).path, [*kinds, *omitted], report)
-        if kinds or omitted:
-            settings.servers = OLD_VERSION_GUARD
         _write_settings(copies_dir / "settings.json", settings, report)
         # The writer tag lets a restore detect two hosts that write to the same repository.
         configured_at = data.read_state().since

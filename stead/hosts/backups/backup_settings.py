@@ -29,7 +29,7 @@ class BackupSettings(GroupSettings, kw_only=True):
     is_isolated: bool = False
     folders: dict[str, str] = {}  # The path of each saved data directory, by service.
     sqlite: dict[str, str] = {}  # The SHA-256 of each SQLite database, by relative path.
-    servers: list[str] | UnsetType = UNSET  # Only makes old versions reject the backup.
+    servers: list[str] | UnsetType = UNSET  # Stored backups may have this key.
     notes: list[str] = []
     problems: list[str] = []
 

@@ -24,7 +24,7 @@ class BoundDatabase(Struct, frozen=True, kw_only=True):
 class DatabaseLogin(Struct, frozen=True):
     port: int
     password: str
-    user: str = ""  # Older hosts omit the user and the database.
+    user: str = ""
     database: str = ""
 
 

@@ -23,7 +23,6 @@ from stead.hosts.protocol import (
     Hello,
     Response,
 )
-from stead.project.agent_protocol.operations import SaveRecord
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
@@ -39,7 +38,7 @@ MODULES: Final = (
     *("database_access.servers", "database_access.importing", "database_access.usage"),
     *("included_packages", "stead.hosts.agent.received_images"),
     *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
-    *("stead.compat.legacy_clients", "stead.fleet.ssh.depot_agent", "stead.fleet.ssh.host_agent"),
+    *("stead.fleet.ssh.depot_agent", "stead.fleet.ssh.host_agent"),
 )
 READ_ONLY_MODULES: Final = ("stead.fleet.ssh.read_only_agent",)
 
@@ -78,20 +77,11 @@ def acquire_lock(request: Lock, channel: Channel) -> None:
         cutover.settle_abandoned(channel.say)
 
 
-def saves_older_record(call: Call) -> bool:
-    """Recognize a client up to 0.2.0 by the record that it saves before it deploys."""
-    record = (call.fields or {}).get("value") if call.operation == SaveRecord.wire_name() else None
-    return isinstance(record, dict) and "copy_host" not in record
-
-
 def serve(channel: Channel, host_id: str, *, is_read_only: bool = False) -> None:
     channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=list(ABILITIES)))
     modules: Sequence[str] = READ_ONLY_MODULES if is_read_only else MODULES
     while True:
-        call = channel.receive()
-        if saves_older_record(call) and not is_read_only:
-            modules = ("stead.compat.missing_proxy", *MODULES)
-        channel.send(dispatch(call, channel, modules))
+        channel.send(dispatch(channel.receive(), channel, modules))
 
 
 OPERATIONS = (acquire_lock, read_snapshot)

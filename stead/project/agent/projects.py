@@ -27,10 +27,10 @@ from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
-from stead.project.stored_options import ISOLATE_OPTION
-from steadlib.errors import ConflictError, NotFoundError, SteadError
+from steadlib.errors import NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
+from steadlib.version_check import build_too_old_error
 from supervisor.features.projects.data_marks import iter_marks
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
@@ -39,8 +39,6 @@ from supervisor.model.messages.service import LoadOptions
 
 # An empty file in this directory marks each archive that a project command sent to this host.
 SENT_MARKERS_DIR: Final = ".sent"
-NEWER_FIELDS: Final = ("generation", "restore", "states", "default_jobs")
-ARCHIVE_FIELDS: Final = ("backup_host", "copy_host", "copy_port", "servers")
 
 
 def ensure_project_dir(service: str) -> Path:
@@ -74,8 +72,8 @@ def load_record(service: str) -> Record:
 def save_record(request: operations.SaveRecord) -> None:
     """Save the project's record on this host.
 
-    A value of None removes the host from the project, which also deletes the backup keys. Older
-    clients save the record before they deploy, so this stops them from undoing the isolation.
+    A value of None removes the host from the project, which also deletes the backup keys. A client
+    saves the record before it deploys, so one that is too old to know all fields is refused here.
     """
     if request.value is None:
         for path in ensure_project_dir(request.service).iterdir():
@@ -85,21 +83,15 @@ def save_record(request: operations.SaveRecord) -> None:
         # The archiver has saved its spool, which is not encrypted.
         shutil.rmtree(ensure_project_dir(request.service) / "spool", ignore_errors=True)
         return
-    is_older_client = not request.value.keys() >= set(NEWER_FIELDS)
-    if is_older_client and ISOLATE_OPTION in load_record(request.service).options:
-        raise ConflictError(
-            request.service,
-            "is isolated, which your version of Stead would undo",
-            next="upgrade Stead on this machine",
-        )
+    if "copy_host" not in request.value:
+        raise build_too_old_error("your machine")
     write_record(request.service, request.value)
 
 
 def write_record(service: str, value: Mapping[str, object]) -> None:
-    """Write a record. Older clients drop the fields that they do not know, so keep those."""
+    """Write a record. A client with Stead 0.5.0 drops a field that it does not know, so keep it."""
     stored = read_raw_record(operations.ReadRecord(service))
-    newer_keys = (*NEWER_FIELDS, *ARCHIVE_FIELDS, "has_disposable_data")
-    kept = {key: stored[key] for key in newer_keys if key in stored}
+    kept = {key: stored[key] for key in ("has_disposable_data",) if key in stored}
     write_atomic(
         ensure_project_dir(service) / "record.json",
         json.dumps({**kept, **value}, indent=2).encode(),
@@ -147,7 +139,6 @@ def describe_package(request: operations.DescribePackage) -> Package:
         reconfigures=any(
             (installed.path / "hooks" / name).exists() for name in ("reconfigure", "reload")
         ),
-        has_init=(installed.path / "hooks/init").exists(),
         exports=dict(metadata.exports),
         defaults=json.loads(
             json.dumps(loads(metadata.default_config, thing=request.ident), default=str)

@@ -26,13 +26,11 @@ from hart.image.rules import UnsavedData
 from stead.hosts.backups.backup_catalog import ListedBackup
 from stead.hosts.backups.backup_settings import StagedBackup
 from stead.hosts.backups.log_catalog import Recovery
-from stead.hosts.backups.newest_backup import Lineage
 from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (
     BackupReleases,
     BackupStatus,
-    ChosenBackup,
     Claim,
     CopySurvey,
     Inventory,
@@ -194,11 +192,6 @@ class ReplaceFiles(Operation[None], tag="replace_files"):
 # --- Probes
 
 
-class ProbeDomain(Operation[str], tag="answer"):
-    domain: str
-    secure: bool  # Whether to use HTTPS.
-
-
 class ProbeSite(Operation[SiteResponse], tag="probe_site"):
     domain: str
     secure: bool  # Whether to use HTTPS.
@@ -299,16 +292,6 @@ class InstallKeptRelease(Operation[list[str]], tag="install_kept_release"):
     release: str
 
 
-class FindBackup(Operation[ChosenBackup], tag="find_backup"):
-    """Choose a backup for an older client."""
-
-    service: str
-    place: str
-    keys: Sequence[str]  # The encryption keys to try.
-    snapshot: str
-    lineage: Lineage = Lineage()
-
-
 class StageBackup(Operation[StagedBackup], tag="stage_backup"):
     service: str
     place: str
@@ -350,10 +333,3 @@ class SettleCutover(Operation[Outcome], tag="settle_cutover"):
 
 class WithdrawOutcome(Operation[None], tag="withdraw_outcome"):
     name: str
-
-
-# --- Compatibility with old clients and old agents
-
-
-class FetchSnapshot(Operation[None], tag="fetch_snapshot"):
-    pass

@@ -1,7 +1,4 @@
-"""The reply types of agent operations.
-
-Fields that old agents do not send have defaults.
-"""
+"""The reply types of agent operations."""
 
 from msgspec import Struct
 
@@ -16,7 +13,7 @@ class Inventory(Struct, kw_only=True):
     packages: list[str]
     keys: list[str]
     projects: list[str] = []
-    has_nft: bool = False  # Older hosts do not report this.
+    has_nft: bool = False
     emptied_services: list[str] = []  # The projects' services that have lost all of their files.
 
 
@@ -32,7 +29,6 @@ class Package(Struct, kw_only=True):
     overlap: bool = False  # Whether a new instance can start while the old one is still running.
     user: str | None = None
     reconfigures: bool = False  # Whether a hook applies configuration changes without a restart.
-    has_init: bool = False  # Only older clients read this field.
     exports: dict[str, str] = {}  # The configuration keys that it shares, such as its port.
     defaults: dict[str, object] = {}  # The default configuration.
     variables: list[str] = []  # The environment variables that its schema declares.
@@ -60,29 +56,13 @@ class CopySurvey(Struct, kw_only=True):
 class BackupStatus(Struct, kw_only=True):
     """A serialized BackupState and the host's current time.
 
-    `notes` and `extra` are separate fields because old clients reject unknown keys in `state`.
+    `state`, `notes` and `extra` together have the fields of the BackupState.
     """
 
     state: dict[str, object]
     notes: list[str] = []
     extra: dict[str, object] = {}
     now: float
-
-
-class ChosenBackup(Struct, kw_only=True):
-    """The backup selected for a restore, and the key that decrypts it.
-
-    `future` lists the IDs of any backups that are dated in the future. `newest_generation` is the
-    highest generation of any backup at the location.
-    """
-
-    id: str
-    at: float
-    is_complete: bool
-    key: str
-    future: list[str]
-    newest_generation: int = 0
-    host: str = ""  # The host that made the backup.
 
 
 class SourceContents(Struct, kw_only=True):

@@ -72,7 +72,7 @@ def choose_copy_action(
         # After a repack, the new index could direct restic to a damaged file for data of which the
         # copy has an intact one.
         return CopyAction.MERGE if copy.indexes <= download.indexes else CopyAction.KEEP
-    if state.problem or not is_checked:  # Older versions of Stead do not run the check.
+    if state.problem or not is_checked:
         return CopyAction.MERGE
     has_lost_backups = bool(copy.backup_ids.difference(download.backup_ids, state.expired))
     return CopyAction.SET_ASIDE if has_lost_backups else CopyAction.MIRROR

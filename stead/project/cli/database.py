@@ -20,7 +20,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import operators, settings
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
-from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from steadlib.errors import NotFoundError, UnavailableError
 
 
 @contextmanager
@@ -51,8 +51,6 @@ def choose_server(hosts: Hosts, server: str | None) -> str:
             next="see docs/guides/databases.md",
         )
     name = f"{project.service}-{kind}"
-    if not host.supports_database_access:
-        raise ConflictError(host.label, "runs a version of Stead without this command", next=up)
     if host.services[name].desired == "down":
         raise UnavailableError(name, "is stopped", next=up)
     if settings.read_applied_config(host, f"{name}.default").get("clients") == []:

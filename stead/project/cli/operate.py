@@ -19,11 +19,11 @@ from stead.hosts.host import map_concurrently
 from stead.hosts.killed_processes import KillReport
 from stead.hosts.login import Login
 from stead.hosts.logs import (
+    format_logs_command,
     log_options,
     normalize_since,
     show_merged_logs,
 )
-from stead.hosts.old_agent import format_logs_command
 from stead.hosts.operations import ReadLogs
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.preflight import PROGRAM

@@ -23,7 +23,6 @@ def describe_for_reboot(hosts: Hosts) -> RebootedHosts:
         service=project.service,
         last_label=hosts.data_host.label,
         status_command=project.format_command("status"),
-        upgrade_command=project.format_command("up"),
         reboot_command=project.format_command("host reboot"),
         lock=partial(hosts.lock, "host reboot"),
         select_jobs=partial(job_scopes.select_host, project.service, members),

@@ -9,7 +9,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.project.agent_protocol.database_operations import FindSqliteFile
 from stead.project.hosts import Hosts
 from stead.project.queries import list_usage_queries
-from steadlib.errors import ErrorCode, SteadError
+from steadlib.errors import SteadError
 from supervisor.features.projects.checks import Check, CheckKind
 from supervisor.model.verdict import Level
 
@@ -32,9 +32,8 @@ def check_usage(hosts: Hosts) -> Iterator[Check]:
                 files = (host.call(FindSqliteFile(service)) for host in hosts.running)
                 sqlite_file = next(filter(None, files), "")
         except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-                saw = f"the statistics of {service}-{kind} cannot be read ({error.cause})"
-                yield Check(kind=CheckKind.OTHER, result=Level.UNVERIFIED, subject=SUBJECT, saw=saw)
+            saw = f"the statistics of {service}-{kind} cannot be read ({error.cause})"
+            yield Check(kind=CheckKind.OTHER, result=Level.UNVERIFIED, subject=SUBJECT, saw=saw)
         else:
             yield describe_idle_server(kind, sqlite_file, is_bound=is_bound)
 

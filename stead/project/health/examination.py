@@ -43,7 +43,7 @@ from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
 from supervisor.model.verdict import Level, is_serving, judge_main_process, label_state
 
-# This machine examines these itself, because it knows stead.toml and older hosts report nothing.
+# This machine examines these itself, because it knows stead.toml.
 OWN_KINDS = (
     CheckKind.BACKUP,
     CheckKind.CERTIFICATE,

@@ -14,13 +14,11 @@ from stead.project import site_rules
 from stead.project.agent_protocol.operations import ProbeSite
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal
-from steadlib.errors import ErrorCode, SteadError
 from steadlib.polling import poll_until
 from supervisor.features.projects.checks import Check, CheckKind, build_lost_host_check
 from supervisor.features.projects.copies import DataLoss
-from supervisor.features.projects.messages import CheckProject, GetProjectProblems, ProjectReport
+from supervisor.features.projects.messages import CheckProject, ProjectReport
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.verdict import Level
 
 PROBE_TIMEOUT_S: Final = 10.0
 PROBE_ATTEMPTS: Final = 2
@@ -29,7 +27,8 @@ SUSPICION_WAIT_S: Final = 8.0  # The ring suspects a lost host within this time.
 
 def read_reports(hosts: Hosts) -> ProjectReport:
     """Return the checks of all supervisors, and the newest backup that any of them knows of."""
-    reports = map_concurrently(hosts.configured, lambda host: _read_report(hosts, host))
+    request = CheckProject(service=hosts.project.service)
+    reports = map_concurrently(hosts.configured, lambda host: host.send(request))
     backups = (report.backup for report in reports)
     # What the others have heard of the copy host may be outdated, so its own report is preferred.
     reports_by_id = dict(zip((host.id for host in hosts.configured), reports, strict=True))
@@ -39,30 +38,6 @@ def read_reports(hosts: Hosts) -> ProjectReport:
         losses=witness.losses,
         checks=[check for report in reports for check in report.checks],
         backup=max(backups, key=lambda state: (state.saved, state.place)),
-    )
-
-
-def _read_report(hosts: Hosts, host: Host) -> ProjectReport:
-    service = hosts.project.service
-    if not host.supports_project_health:
-        too_old = Check(
-            kind=CheckKind.OTHER,
-            result=Level.UNVERIFIED,
-            host=hosts.get_recorded_login(host),
-            saw=f"the version of Stead on {host.label} is too old to check the project",
-            command=hosts.project.format_command("up"),
-        )
-        return ProjectReport(checks=[too_old])
-    try:
-        return host.send(CheckProject(service=service))
-    except SteadError as error:
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-            raise
-    members = [member.member_id for member in hosts.project_record.hosts.values()]
-    problems = host.send(GetProjectProblems(service=service, members=members))
-    # An older host does not say what a problem concerns, so it is listed first and by itself.
-    return ProjectReport(
-        checks=[Check(kind=CheckKind.UNCLASSIFIED, saw=problem.text) for problem in problems]
     )
 
 
@@ -134,7 +109,7 @@ def check_proxies(hosts: Hosts, domains: Mapping[str, bool]) -> list[Check]:
                 return [check]
         return []
 
-    return _ask_upgraded_hosts(hosts, find_first_error)
+    return _ask_all_hosts(hosts, find_first_error)
 
 
 def list_outdated_proxies(hosts: Hosts) -> list[str]:
@@ -144,11 +119,9 @@ def list_outdated_proxies(hosts: Hosts) -> list[str]:
         # No service has this domain, so the proxy responds at once.
         return [host] if host.call(ProbeSite("probe.invalid", False, PROBE_TIMEOUT_S)).group else []
 
-    current = _ask_upgraded_hosts(hosts, check)
+    current = _ask_all_hosts(hosts, check)
     return [host.label for host in hosts.configured if host not in current]
 
 
-def _ask_upgraded_hosts[T](hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
-    """Return the responses of all hosts, skipping those that are too old for the request."""
-    upgraded = [host for host in hosts.configured if host.supports_project_health]
-    return [item for items in map_concurrently(upgraded, ask) for item in items]
+def _ask_all_hosts[T](hosts: Hosts, ask: Callable[[Host], list[T]]) -> list[T]:
+    return [item for items in map_concurrently(hosts.configured, ask) for item in items]

@@ -40,7 +40,6 @@ from stead.project.stored_options import ISOLATE_OPTION, format_options, read_op
 from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
-    ErrorCode,
     FormatError,
     InputError,
     NotFoundError,
@@ -77,15 +76,14 @@ LOG_LINES: Final = 15
 
 
 def get_load_options(hosts: Hosts) -> LoadOptions:
-    """Return the load options for the project's settings, as far as all hosts support them."""
-    has_old_hosts = not all(host.supports_project_health for host in hosts.connected)
+    """Return the load options for the project's settings."""
     return desired_state.build_options(
-        hosts.project, hosts.project_record, isolate=hosts.is_isolated, has_old_hosts=has_old_hosts
+        hosts.project, hosts.project_record, isolate=hosts.is_isolated
     )
 
 
 def require_supported_settings(hosts: Hosts) -> None:
-    """Raise ConflictError if a host would ignore a setting that the user relies on."""
+    """Raise ConflictError if a setting needs isolation that the project lacks."""
     project = hosts.project
     if project.service_settings.get("aws_role") and not hosts.is_isolated:
         raise ConflictError(
@@ -93,26 +91,6 @@ def require_supported_settings(hosts: Hosts) -> None:
             "requires isolation, because other services could read the role's credentials",
             next="set isolate = true in stead.toml",
         )
-    newer_settings = {
-        "password": project.requires_password,
-        "allow-from": project.allowed_networks,
-        "canonical-domain": project.canonical_domain,
-        "jobs": project.jobs == JobMode.ONCE,
-        "run-on": project.placement,
-    }
-    used = [key for key, value in newer_settings.items() if value]
-    for host in hosts.configured:
-        unsupported = [] if host.supports_project_health else list(used)
-        if hosts.is_isolated and not host.supports_isolation:
-            unsupported.append("isolate")
-        if project.addresses and not host.supports_addresses:
-            unsupported.append("addresses")
-        if unsupported:
-            raise ConflictError(
-                f"Stead on {host.label}",
-                f"is too old for the setting {unsupported[0]}",
-                next="install a newer release of Stead on this machine, and run the command again",
-            )
 
 
 def find_job_lines(hosts: Hosts) -> Iterator[MissingLine]:
@@ -257,11 +235,7 @@ def await_outcome(hosts: Hosts) -> None:
         return host.has_started_application or bool(has_failed)
 
     def wait(host: Host) -> None:
-        try:
-            host.send(request, told=host.say)
-        except SteadError as error:
-            if error.error_code != ErrorCode.UNKNOWN_COMMAND:  # An older host cannot tell.
-                raise
+        host.send(request, told=host.say)
 
     running = [host for host in hosts.configured if host in hosts.running]
     with explain_failure(hosts):
@@ -506,10 +480,7 @@ def unload_and_revert_on_failure(hosts: Hosts, reason: str) -> Iterator[None]:
 
 
 def has_ever_been_healthy(hosts: Hosts) -> bool:
-    """Return whether the application has ever been healthy on any host.
-
-    Older supervisors do not report this, in which case assume that it has.
-    """
+    """Return whether the application has ever been healthy on any host."""
     return any(
         host.services[hosts.project.service].has_served is not False for host in hosts.running
     )
@@ -661,11 +632,7 @@ def choose_overlap_policy(hosts: Hosts) -> dict[str, object]:
     )
     unreachable = set(map(str, hosts.unreachable)) - set(hosts.project_record.abandoned)
     overlaps = [bool(row.can_overlap) for row in rows] + [False] * len(unreachable)
-    # Older supervisors cannot count an instance's warm-up time toward the health-check period.
-    can_count_warm_up = all(row.can_count_warm_up for row in rows)
-    return desired_state.choose_rollout_options(
-        hosts.project, overlaps, can_count_warm_up=can_count_warm_up
-    )
+    return desired_state.choose_rollout_options(hosts.project, overlaps)
 
 
 def require_same_binds(hosts: Hosts, host: Host, release: str) -> None:

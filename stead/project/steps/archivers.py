@@ -35,7 +35,7 @@ def set_up(hosts: Hosts, location: BackupPlace) -> None:
     """Record the roles of the hosts, equip the copy host, and load or unload the archivers."""
     project, record, source = hosts.project, hosts.project_record, hosts.data_host
     has_data = bool(record.data_host) or project.allows_separate_data
-    if not has_data or not source.supports_archiver or is_name_taken(hosts):
+    if not has_data or is_name_taken(hosts):
         turn_off(hosts)
         return
     servers = list_server_releases(hosts)
@@ -114,7 +114,7 @@ def choose_copy_host(hosts: Hosts) -> Host | None:
     A host that could also restore the data is preferred to one that can only store the copy.
     """
     source, request = hosts.data_host, SurveyCopy(hosts.project.service)
-    others = [host for host in hosts.configured if host is not source and host.supports_archiver]
+    others = [host for host in hosts.configured if host is not source]
     if not others:
         return None
     demand, *surveys = map_concurrently([source, *others], lambda host: host.call(request))

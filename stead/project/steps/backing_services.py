@@ -287,8 +287,6 @@ def store_database_url(hosts: Hosts, host: Host, url: str) -> bool:
             hosts, host, hosts.project.group, DATABASE_URL_KEY, url, wait=bool(rows)
         )
     except SteadError as error:
-        if error.error_code == ErrorCode.CHANGE_UNCONFIRMED and error.data.get("pending") == 0:
-            return True  # All hosts have confirmed, except those that are too old to do so.
         if error.error_code != ErrorCode.CHANGE_FAILED or all(map(is_serving, rows)):
             raise
         warn(f"{error}; continuing, because the application was already failing")

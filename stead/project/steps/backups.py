@@ -196,7 +196,7 @@ def ensure_job_scheduled(hosts: Hosts, job: str, cron: str) -> None:
     ):
         return
     # A former data host that still has the job must not be chosen to run it instead.
-    jobs = JobMode.EACH_HOST if host.supports_project_health else None
+    jobs = JobMode.EACH_HOST
     options = LoadOptions(name=job, cron=cron, run_timeout_s=JOB_TIMEOUT_S, jobs=jobs)
     host.send(LoadService(ident=BACKUP_PACKAGE, options=options, force=True))
     host.send(StartService(name=job, wait_s=0))

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from stead.hosts.host import map_concurrently
 from stead.project.hosts import Host, Hosts
-from steadlib.errors import ErrorCode, SteadError
+from steadlib.errors import SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
-from supervisor.features.doctor.capabilities.messages import GetCapabilities, HostCapabilities
+from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.doctor.capabilities.rules import Requirements, compare
 from supervisor.features.projects.checks import Check, CheckKind
 from supervisor.features.projects.services import select_project_services
@@ -50,15 +50,12 @@ def check_hosts(hosts: Hosts, reported: Sequence[Check] = ()) -> list[Check]:
 
 def examine_host(hosts: Hosts, host: Host, reported: Sequence[Check] = ()) -> list[HostFinding]:
     """Return a host's findings. A failure is a finding too, so that it ends no command."""
-    capabilities = HostCapabilities()  # An older host reports only the limits of each service.
     try:
-        if host.supports_project_health:
-            capabilities = host.send(GetCapabilities())
+        capabilities = host.send(GetCapabilities())
     except SteadError as error:
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND:
-            summary = f"the host cannot be examined ({error.cause})"
-            fix = hosts.project.format_command("status")
-            return [HostFinding("host", FindingLevel.WARN, summary, "warnings may be missing", fix)]
+        summary = f"the host cannot be examined ({error.cause})"
+        fix = hosts.project.format_command("status")
+        return [HostFinding("host", FindingLevel.WARN, summary, "warnings may be missing", fix)]
     return compare(capabilities, build_requirements(hosts, host, reported))
 
 

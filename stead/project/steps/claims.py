@@ -24,7 +24,7 @@ Claims = Mapping[Host, Collection[Claim]]
 def read_claims(hosts: Hosts) -> Claims:
     def read(host: Host) -> list[Claim]:
         try:
-            return host.call(ListClaims()) if host.supports_project_health else []
+            return host.call(ListClaims())
         except UnavailableError:  # A new host has no supervisor yet.
             return []
 

@@ -13,7 +13,7 @@ from stead.project import data_rules, desired_state
 from stead.project.agent_protocol.operations import DescribePackage, ListDataFiles
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import NotFoundError
 
 
 def list_files(hosts: Hosts, host: Host) -> list[str]:
@@ -78,10 +78,7 @@ def find_backup_lines(hosts: Hosts, package: Package, *, is_growing: bool) -> It
 
 def has_data(hosts: Hosts, package: Package) -> bool:
     """Return whether the project has data that ties it to one host."""
-    try:
-        files = list_files(hosts, hosts.data_host)
-    except ConflictError:  # Older hosts lack this operation, so rely on the plan alone.
-        files = []
+    files = list_files(hosts, hosts.data_host)
     return bool(
         desired_state.list_needed_services(hosts.project, package)
         or data_rules.select_single_host_paths(hosts.project, package, files)

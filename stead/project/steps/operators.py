@@ -13,7 +13,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
-from steadlib.errors import ConflictError, DeniedError, NotFoundError, SteadError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.features.projects.record import Deployment
 from supervisor.model.lock.operator_list import OperatorList, matches_any
@@ -30,8 +30,8 @@ def read_lock(hosts: Hosts) -> tuple[LockStatus, Host] | None:
     """Return the state of the ring's lock and the host that reported it, or None if none can."""
     members = [host for host in hosts.connected if host.id in hosts.project_record.hosts]
     for host in members or hosts.configured:
-        # The supervisor may be stopped, or too old to know the command.
-        with suppress(UnavailableError, NotFoundError):
+        # The supervisor may be stopped.
+        with suppress(UnavailableError):
             return host.send(GetLock()), host
     return None
 

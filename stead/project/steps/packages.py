@@ -191,7 +191,7 @@ def send_patch(
     source: Agent, artifact: Artifact, inventories: Mapping[Host, Inventory], file: Path
 ) -> list[Host]:
     """Send an archive as a patch to the hosts with a similar release. Return those that have it."""
-    if artifact.size < PATCHED_SIZE_MIN or not source.supports_patches:
+    if artifact.size < PATCHED_SIZE_MIN:
         return []
     installed = {ident for inventory in inventories.values() for ident in inventory.installed}
     from hart.archive.patch import rank_bases  # The archive modules are slow to import.
@@ -209,7 +209,7 @@ def send_patch(
     size = patch.stat().st_size
 
     def send(host: Host) -> bool:
-        if not (size and host.supports_patches and base in inventories[host].installed):
+        if not (size and base in inventories[host].installed):
             return False
         host.say(f"sending the changes since {base.split('/', 1)[1]}, {math.ceil(size / 1000)} kB")
         host.call(operations.MarkSent([file.name]))

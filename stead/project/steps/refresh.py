@@ -33,7 +33,7 @@ from stead.project.steps import connect, packages, settings
 from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
 from stead.project.steps.build import open_builder
 from steadlib.cli.console import say, warn
-from steadlib.errors import ErrorCode, SteadError
+from steadlib.errors import SteadError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.base import clock
 from supervisor.model.messages.service import LoadOptions, LoadService
@@ -147,8 +147,7 @@ def list_outdated_warnings(hosts: Hosts) -> list[str]:
     try:
         included = list_included_packages(hosts)
     except SteadError as error:
-        is_old_host = error.error_code == ErrorCode.UNKNOWN_COMMAND
-        return [] if is_old_host else [f"{CHECK_FAILED}: {error}"]
+        return [f"{CHECK_FAILED}: {error}"]
     now = clock.wall()
     included = [package for package in included if now - package.built_at > CHECK_PERIOD_S]
     if not included:

@@ -19,7 +19,7 @@ from stead.project.agent_protocol.operations import CompareSecrets, ReadConfig, 
 from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say
-from steadlib.errors import ConfigError, ConflictError
+from steadlib.errors import ConfigError
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.features.notifications import message
@@ -126,10 +126,7 @@ def find_unchanged_secrets(host: Host, group: str, values: Mapping[str, str]) ->
     if not names:
         return {}
     values_by_name = {name: values[key] for key, name in names.items()}
-    try:
-        unchanged_names = set(host.call(CompareSecrets(group=group, values=values_by_name)))
-    except ConflictError:  # Older hosts do not support this operation.
-        return {}
+    unchanged_names = set(host.call(CompareSecrets(group=group, values=values_by_name)))
     return {key: name for key, name in names.items() if name in unchanged_names}
 
 

@@ -26,7 +26,7 @@ def record_state(hosts: Hosts, command: str, checkout: Deployment | None = None)
     """Append the state in which the application now runs, if it has changed.
 
     Pass the `checkout` if the command has applied the project file. Pass an empty `command` before
-    a change, to record anything that an interrupted or older command has left on the hosts.
+    a change, to record anything that an interrupted command has left on the hosts.
     """
     map_concurrently(hosts.running, Host.refresh_services)
     project, record = hosts.project, hosts.project_record

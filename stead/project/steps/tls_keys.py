@@ -43,14 +43,7 @@ def apply_restrictions(hosts: Hosts) -> None:
         return
     listing = host.send(ChangeCertificateHosts(group=PROXY_GROUP, names=names))
     for row in listing.rows:
-        if listing.older_hosts and not row.is_restricted:
-            warn(
-                f"the TLS key of {row.name} is shared with the hosts of other projects; next: "
-                f"upgrade Stead on {', '.join(listing.older_hosts)}, and run "
-                f"{project.format_command('up')}"
-            )
-        else:
-            apply_restriction(hosts, row, secrets.get(secret_name(row.name)))
+        apply_restriction(hosts, row, secrets.get(secret_name(row.name)))
 
 
 def apply_restriction(hosts: Hosts, row: CertificateHosts, stored: StoredSecret | None) -> None:
@@ -166,7 +159,7 @@ def list_revocable(hosts: Hosts, source: Host, member_id: str) -> list[Certifica
     certificates = source.send(ListCertificates(group=PROXY_GROUP)).rows
     unused_names = {row.name for row in certificates if row.in_use is False}
     names = sorted(restricted_names & {*own_names, *unused_names})
-    if not names or not source.supports_isolation:
+    if not names:
         return []
 
     def is_needed(row: CertificateHosts) -> bool:

@@ -17,7 +17,6 @@ from stead.project.agent_protocol.operations import (
     DescribePackage,
     GetInventory,
     ProbeCertificate,
-    ProbeDomain,
     ProbeSite,
 )
 from stead.project.differences import plan_proxy
@@ -159,10 +158,7 @@ def serves_home_page(hosts: Hosts) -> bool:
 
 
 def request_home_page(host: Host, domain: str, *, uses_tls: bool) -> SiteResponse:
-    if host.supports_project_health:
-        return host.call(ProbeSite(domain, uses_tls, PROBE_TIMEOUT_S))
-    text = host.call(ProbeDomain(domain=domain, secure=uses_tls))
-    return SiteResponse(status=int(text)) if text.isdecimal() else SiteResponse(error=text)
+    return host.call(ProbeSite(domain, uses_tls, PROBE_TIMEOUT_S))
 
 
 def await_response(hosts: Hosts, host: Host, domain: str, *, uses_tls: bool) -> None:

@@ -336,7 +336,7 @@ def warn_about_left_out(host: Host, group: ServiceGroup, say: ProgressCallback) 
         reason = get_situation(host, rollout).reason or summarize_names(names)
         say(warning(f"not every host was updated: {reason}", left_out=names))
     if set(permits.name_unpermitted(host.ring, str(group))).difference(names):
-        warn_about_unpermitted(host, str(group), say)  # An older version has closed the rollout.
+        warn_about_unpermitted(host, str(group), say)
 
 
 def observe_rollout(

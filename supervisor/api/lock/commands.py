@@ -24,16 +24,14 @@ from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
 from supervisor.cluster.rollout import queued_request
-from supervisor.compat.older_members import read_features
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.gossip.record_types import departed_key
 from supervisor.gossip.records.digest import HASH_SIZE, hash16
-from supervisor.model.groups.facts import LOCK_FEATURE
+from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.lock.operator_list import (
-    ALL_GROUPS,
     ANCESTORS_MAX,
     NEVER_LOCKED,
     OperatorList,
@@ -113,17 +111,16 @@ def list_others(host: Host) -> list[RingMember]:
 @handler()
 async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDraft:
     ring = host.ring
-    if not ring.lock.is_locked or (request.wanted is not None and request.wanted.closed_groups):
+    if not ring.lock.is_locked or request.wanted.closed_groups:
         # A service that was loaded just before this command must get its permit too.
         await asyncio.sleep(2 * ring.propagation_s)
         ring.publish()
     current = ring.lock.operators
     if not current.is_locked:
         require_lockable(host)
-    # An older client is taken to change nothing, and to accept a warning about Auto Scaling.
-    wanted = request.wanted or replace(current, is_locked=True, closed_groups=(ALL_GROUPS,))
+    wanted = request.wanted
     if wanted.is_locked:
-        open_groups = resolve_open_groups(current.open_groups, request.wanted or current)
+        open_groups = resolve_open_groups(current.open_groups, wanted)
         proposal = build_proposal(host, replace(wanted, open_groups=open_groups))
     else:
         require_unlockable(host)
@@ -161,13 +158,7 @@ def require_lockable(host: Host) -> None:
             f"cannot be locked while it cannot reach {name_members(absent)}",
             next="start those hosts, or remove them with stead ring depart HOST",
         )
-    features = {member.id: read_features(host.records, member.id) or () for member in others}
-    if older := [member for member in others if LOCK_FEATURE not in features[member.id]]:
-        raise ConflictError(
-            "the ring",
-            f"cannot be locked because of an older version of Stead on {name_members(older)}",
-            next="upgrade those hosts with stead sup upgrade",
-        )
+    require_supported_members(host.records, others)
     if host.records.keys(queued_request.KEY_PREFIX):
         raise ConflictError(
             "the ring",

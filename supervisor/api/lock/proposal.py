@@ -71,10 +71,7 @@ def build_proposal(host: Host, wanted: OperatorList) -> Proposal:
 
 
 def require_proposed(host: Host, proposal: Proposal, signed: OperatorList) -> None:
-    """Raise ConflictError if a list takes away more than was proposed.
-
-    An older client asks for a draft without saying which operators it wants.
-    """
+    """Raise ConflictError if a list takes away more than was proposed."""
     proposed, previous = proposal.wanted, _find_previous_operators(host)
     ended = {token for token in list_tokens(host) if is_token_ended(token, previous, signed)}
     if not ended <= set(proposal.ended_tokens) or not set(proposed.open_groups) <= set(

@@ -121,7 +121,7 @@ def read_failure_output(state_dir: Path) -> str:
 def query_holder(path: Path) -> dict[str, Any]:
     """Query the holder for the state of its supervisor.
 
-    Return an empty dictionary if the holder does not respond or is too old to report the state.
+    Return an empty dictionary if the holder does not respond.
     """
     with suppress(OSError, ValueError), open_connection(path, HOLDER_TIMEOUT_S) as connection:
         connection.sendall(b'{"id": 1, "request": "hello"}\n')

@@ -1,7 +1,7 @@
 """Progress messages, which consist of text and an optional machine-readable event.
 
-The frame is `{"say": text, "event": {"type": name, …}}`. Old clients ignore the event. A message
-with an event is still a `str`, so code that only prints or forwards messages needs no special case.
+The frame is `{"say": text, "event": {"type": name, …}}`. A message with an event is still a
+`str`, so code that only prints or forwards messages needs no special case.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from typing import Self
 
 from msgspec import Struct, ValidationError, convert, field
 
-from steadlib.compat import legacy_text
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
 
@@ -70,7 +69,7 @@ class RolloutEvent(Struct, tag="rollout", kw_only=True, omit_defaults=True, froz
     # The hosts being updated, with their positions from 1.
     updating: dict[str, int] = field(default_factory=dict)
     finished: int = 0  # The number of hosts that have finished updating or rolling back.
-    # The number of hosts in the rollout. It is 0 if the supervisor is too old to say.
+    # The number of hosts in the rollout.
     total: int = 0
     traffic: TrafficSummary | None = None
     detail: str = ""  # In a FleetEvent, a sentence that says what the group waits for.
@@ -122,10 +121,7 @@ def warning(text: str, *, left_out: tuple[str, ...] = ()) -> Progress:
 
 
 def get_event(message: str) -> ProgressEvent | None:
-    """Return the event of a progress message, even if it comes from an old release."""
-    if isinstance(message, Progress):
-        return message.event
-    return _decode_event(legacy_text.parse_progress(message))
+    return message.event if isinstance(message, Progress) else None
 
 
 def encode_progress(message: str) -> dict[str, object]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import get_remote_host
-from steadlib.errors import ErrorCode, NotFoundError, SteadError, UnavailableError, UsageError
+from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.cli.backup import this_host
 from supervisor.cli.backup.entries import (
     EntryId,
@@ -103,13 +103,7 @@ def fetch_supervisor_entries(
                 entry.value if isinstance(entry.value, (str, bytes)) else ""
             )
 
-    try:
-        send(root, GetBackup(values=include_values, groups=list(extra_groups)), part=collect_entry)
-    except NotFoundError as error:
-        if include_values:
-            raise UnavailableError(
-                "supervisor", "is too old for this command", next="stead sup upgrade"
-            ) from error
+    send(root, GetBackup(values=include_values, groups=list(extra_groups)), part=collect_entry)
     return groups, accounts, HostEntries(values=entry_values, read_errors=unreadable)
 
 

@@ -25,7 +25,6 @@ from msgspec import Struct, structs
 
 from hart.root import Root
 from steadlib.cli.console import get_output_width, say, show_error, show_json, show_lines, warn
-from steadlib.compat import legacy_text
 from steadlib.errors import (
     EXIT_DIFFERS,
     ConflictError,
@@ -339,9 +338,6 @@ def find_missing_service(error: SteadError) -> str:
     """Return the service that an error reports as not loaded, or an empty string."""
     if error.error_code == ErrorCode.SERVICE_NOT_LOADED:
         return str(error.data["service"])
-    if error.error_code == NotFoundError.error_code:
-        # Older supervisors name the service only in the text of the error.
-        return legacy_text.find_missing_service(error.thing)
     return ""
 
 

@@ -11,7 +11,6 @@ stops and lists the completed and remaining steps. Running it again resumes at t
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -22,8 +21,7 @@ from hart.toml import dumps, loads
 from steadlib.cli import questions
 from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
 from steadlib.cli.file_arguments import read_argument_bytes
-from steadlib.compat import legacy_text
-from steadlib.errors import EXIT_DIFFERS, ConflictError, ErrorCode, SteadError, UnavailableError
+from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError, UnavailableError
 from steadlib.files import write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from supervisor.base.control.messages import Request
@@ -44,7 +42,7 @@ from supervisor.cli.host.host_plan import (
     keep_group_config,
     render_host_file,
 )
-from supervisor.cli.options import require_isolation_support, send
+from supervisor.cli.options import require_supported_supervisor, send
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.messages.config import ApplyConfig, ConfigResult
 from supervisor.model.messages.config_view import KeyChange
@@ -58,7 +56,6 @@ from supervisor.model.messages.service import (
     StopService,
     UnloadService,
 )
-from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
@@ -285,8 +282,7 @@ def validate_and_install(
         if step.action is HostAction.CONFIGURE
     }
     specs = [step.spec for step in host_plan.steps if step.spec is not None]
-    if any(spec.isolate for spec in specs):
-        require_isolation_support(root)
+    require_supported_supervisor(root)
     loaded_groups = {str(spec.service_group) for spec in specs}
     for step in host_plan.steps:
         if step.spec is not None:
@@ -298,7 +294,6 @@ def validate_and_install(
                 ),
             )
             if checked.release is None and dry_run:
-                # Older supervisors do not report the desired release.
                 wanted_release = checked.wanted or step.spec.ident
                 say(
                     f"{step.subject}: {wanted_release} would be installed from channel "
@@ -357,23 +352,7 @@ def await_outcome(
         for step in host_plan.steps
         if step.spec is not None or step.action is HostAction.START
     ]
-    deadline = time.monotonic() + wait_s
-    try:
-        send(root, AwaitOutcome(services=names, loaded=loaded, configs={**configs}, wait_s=wait_s))
-    except SteadError as error:
-        # The oldest supervisors send no specific error code.
-        is_unknown = legacy_text.is_about_command(error.thing, "outcome")
-        if error.error_code != ErrorCode.UNKNOWN_COMMAND and not is_unknown:
-            raise
-        warn("the supervisor is too old to report a late failure; next: stead sup upgrade")
-        requests: list[ApplyConfig | GetStatus] = [
-            # An empty change waits until the members have acknowledged the current version.
-            *(ApplyConfig(group=group, body=b"") for group, version in configs.items() if version),
-            *(GetStatus(name=name) for name in names),
-        ]
-        for request in requests:
-            timed: Request[Any] = replace(request, wait_s=max(0.1, deadline - time.monotonic()))
-            send(root, timed)
+    send(root, AwaitOutcome(services=names, loaded=loaded, configs={**configs}, wait_s=wait_s))
 
 
 def export_host(root: str | None, output: str | None, *, with_secrets: bool, as_json: bool) -> None:

@@ -52,7 +52,7 @@ class VersionChange(Struct, frozen=True, kw_only=True):
     running_count: int
     # The services whose process exited during the upgrade, for any reason.
     exited_services: tuple[str, ...]
-    # The build ID distinguishes two builds of the same version. Older versions leave it empty.
+    # The build ID distinguishes two builds of the same version.
     build_before: str = ""
     build_after: str = ""
 
@@ -123,7 +123,7 @@ async def switch_version(root: Root, program: str, *, wait_s: float) -> VersionC
             error_code=ErrorCode.CHANGE_UNCONFIRMED,
         )
     return VersionChange(
-        old_version=old_holder.stead_version or "an older version",
+        old_version=old_holder.stead_version,
         new_version=new_holder.stead_version or version,
         holder_pid=new_holder.pid,
         old_supervisor_pid=old_pid,

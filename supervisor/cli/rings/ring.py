@@ -74,7 +74,7 @@ def format_ring_status(status: RingStatus) -> dict[str, str | list[str]]:
     if status.conflicts:
         fields["conflicts"] = status.conflicts
     if status.limits:
-        fields["near a limit"] = [
+        fields["limits"] = [
             line
             for limit in status.limits
             for line in (f"{limit.condition}: {limit.consequence}", f"  next: {limit.next}")

@@ -178,8 +178,7 @@ def fetch_running_keys(root: str | None) -> RingKeyList | None:
     """Return the running ring's keys, or None if there is no supervisor or no ring key."""
     try:
         reply = send(root, ListRingKeys())
-    except UnavailableError, NotFoundError:
-        # An older supervisor that lacks this command responds with NotFoundError.
+    except UnavailableError:
         return None
     return reply if reply.ring else None
 

@@ -29,7 +29,7 @@ from supervisor.cli.load_options import load_options, read_load_options
 from supervisor.cli.options import (
     choose_root,
     no_wait_option,
-    require_isolation_support,
+    require_supported_supervisor,
     seconds_option,
     send,
 )
@@ -145,8 +145,7 @@ def load(
     )
     if request.wait_s and not get_remote_host():
         request = structs.replace(request, wait_s=wait_for_supervisor(root, request.wait_s))
-    if request.options.isolate or request.options.publish or request.options.aws_role:
-        require_isolation_support(root)
+    require_supported_supervisor(root)
     with nullcontext() if get_remote_host() else suggest_local_install(ident, choose_root(root)):
         row = load_service(
             root, request, with_needs=with_needs, share_with=share_with, may_prompt=not as_json

@@ -22,8 +22,8 @@ ENVIRONMENT_PLACEHOLDER: Final = (
 # so it runs as `unconfined_service_t`, which may. It replaces itself with the program, which is
 # therefore still the unit's main process. Unlike a label, this survives upgrades and a relabel.
 SELINUX_LAUNCHER: Final = "/usr/bin/env"
-# `stead up` reads the program from the last line that starts with `ExecStart=`, and its older
-# versions overwrite the first word of such lines. They must see this line, and not the real one.
+# `stead up` reads the program from the last line that starts with `ExecStart=`. It must see this
+# line, and not the real one.
 PROGRAM_SECTION: Final = """
 # Only `stead up` reads this section. Add options to ExecStart in the [Service] section.
 [X-Stead]

@@ -115,14 +115,10 @@ class AlarmReader(HostPart):
     def _is_reader(self, rollout: Rollout) -> bool:
         """Return whether this host is the member that reads the rollout's alarms."""
         host = self._host
-        capable_members = []
-        for member in host.census.reachable_members(rollout.group):
-            version = self._observed.get_supervisor_version(bytes.fromhex(member.sys.member_id))
-            if version is None or "alarms" in version.supported_features:
-                capable_members.append(member)
-        reader_id = self._observed.polling_member(capable_members)
-        if not reader_id and capable_members:
-            reader_id = capable_members[0].sys.member_id
+        members = host.census.reachable_members(rollout.group)
+        reader_id = self._observed.polling_member(members)
+        if not reader_id and members:
+            reader_id = members[0].sys.member_id
         return reader_id == host.sys.member_id
 
     async def _take_reading(self, rollout: Rollout) -> RolloutAlarmReading:

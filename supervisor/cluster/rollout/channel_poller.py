@@ -45,7 +45,7 @@ from supervisor.cluster.rollout.core.channel_requests import (
     compute_interval_s,
 )
 from supervisor.cluster.rollout.core.document import Rollout
-from supervisor.cluster.rollout.core.proposal import OlderMemberError, choose_base
+from supervisor.cluster.rollout.core.proposal import MemberTooOldError, choose_base
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.cluster.rollout.proposer import Proposer
@@ -283,7 +283,7 @@ class ChannelPoller(HostPart):
                     requested=False,
                     urgent=verdict.is_rollback,
                 )
-            except (OlderMemberError, LimitError) as error:
+            except (MemberTooOldError, LimitError) as error:
                 self._report_poll(
                     service, f"{verdict.reason}, but {with_next(error)}", is_held_back=True
                 )

@@ -33,7 +33,7 @@ from supervisor.cluster.rollout.core.joining import choose_first_state
 from supervisor.cluster.rollout.core.outdated import StoredState
 from supervisor.cluster.rollout.core.progress import RolloutProgress, View
 from supervisor.cluster.rollout.core.proposal import (
-    OlderMemberError,
+    MemberTooOldError,
     find_common_state,
     find_desired_state,
     is_follow_up_urgent,
@@ -464,7 +464,7 @@ class RolloutDriver(HostPart):
             case RolloutAction.FOLLOW_UP if rollout is not None and member.claim_write(now):
                 try:
                     await self._follow_up(member, rollout, decision.reason)
-                except (OlderMemberError, LimitError) as error:
+                except (MemberTooOldError, LimitError) as error:
                     member.set_error(with_next(error))
                 except SteadError:
                     # Another member is proposing the same change, or a later attempt will succeed.

@@ -37,7 +37,7 @@ def write(directory: Path, group: ServiceGroup, local_state: LocalState) -> None
         "base": local_state.base.to_wire(),
         **encode_hashes(target=local_state.target, base=local_state.base),
         "policy": local_state.policy.to_wire(),
-        "life": local_state.membership_epoch,  # The key keeps the name that older versions use.
+        "life": local_state.membership_epoch,
     }
     write_atomic(directory / str(group), encode(fields), mode=0o600)
 

@@ -27,14 +27,12 @@ from supervisor.cluster.rollout.core.roster_observer import RosterObserver
 from supervisor.cluster.rollout.core.steps import LocalState, MemberReport
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.cluster.rollout.declared import DeclaredSpecs
-from supervisor.gossip.keys.identity import member_id as id_of
 from supervisor.gossip.messages import MemberHealth, MemberId, Record
 from supervisor.gossip.records.fact_authors import FactAuthors
 from supervisor.model.groups import at_risk
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigId
-from supervisor.model.groups.fact_view import read_group_fact, read_host_fact
-from supervisor.model.groups.facts import HOST_FACT_NAME, HostVersion, read_version
+from supervisor.model.groups.fact_view import read_group_fact
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -50,7 +48,6 @@ class RevisionSummary(NamedTuple):
     """The parts of a stored revision that are needed after a newer one has replaced it."""
 
     rollout_id: str
-    alarms: tuple[str, ...]
     desired: RolloutTarget
     target: RolloutTarget
     mark: FleetMark | None
@@ -198,7 +195,7 @@ class ObservedRollouts:
             return result
         rollout, read_error = document.read_or_none(record, group)
         if rollout is not None:
-            rollout = self._restore_hashes(self._restore_alarms(rollout, record))
+            rollout = self._restore_hashes(rollout)
             rollout = self._restore_mark(rollout)
         self._decoded_by_key[key] = (record, (rollout, read_error))
         if read_error:
@@ -208,14 +205,14 @@ class ObservedRollouts:
         return rollout, read_error
 
     def _restore_mark(self, rollout: Rollout) -> Rollout:
-        """Take the fleet's mark from an earlier revision, if an older host has dropped it."""
+        """Take the fleet's mark from an earlier revision, if the stored one lacks it."""
         if rollout.mark is not None or self.host.records.get(FLEET_KEY) is None:
             return rollout
         marks = (summary.mark for summary in self._summarize_revisions(rollout.group))
         return replace(rollout, mark=next(filter(None, marks), None))
 
     def _restore_hashes(self, rollout: Rollout) -> Rollout:
-        """Take the configuration hashes that an older host has dropped from earlier revisions."""
+        """Take the configuration hashes that the stored revision lacks from earlier revisions."""
         if all(state.config_hash or not state.config for state in (rollout.base, rollout.target)):
             return rollout
         summaries = list(self._summarize_revisions(rollout.group))
@@ -231,55 +228,6 @@ class ObservedRollouts:
         )
         target = rollout.target.with_hash_from([targets.get(rollout.id, base)])
         return replace(rollout, base=base, target=target)
-
-    def _restore_alarms(self, rollout: Rollout, record: Record) -> Rollout:
-        """Restore the alarms of a rollout that was written by a host without alarm support.
-
-        Such a host drops the alarms from the policy, which would leave the rollout unguarded.
-        """
-        if rollout.policy.alarms or not rollout.open:
-            return rollout
-        stored_alarms = self._find_alarms_in_revisions(rollout)
-        author_version = self.get_supervisor_version(id_of(record.author))
-        alarm_names = stored_alarms or self._find_dropped_local_alarms(rollout, author_version)
-        if not alarm_names:
-            return rollout
-        return replace(rollout, policy=replace(rollout.policy, alarms=alarm_names))
-
-    def _find_alarms_in_revisions(self, rollout: Rollout) -> tuple[str, ...]:
-        """Return the alarms of the newest stored revision of this rollout that has any."""
-        for summary in self._summarize_revisions(rollout.group):
-            if summary.rollout_id == rollout.id and summary.alarms:
-                return summary.alarms
-        return ()
-
-    def _find_dropped_local_alarms(
-        self, rollout: Rollout, author_version: HostVersion | None
-    ) -> tuple[str, ...]:
-        """Return the local service's alarms if the rollout's author is too old to write them."""
-        service = self.host.services.get(rollout.group.service)
-        if service is None or service.spec.service_group != rollout.group:
-            return ()
-        if author_version is not None and "alarms" not in author_version.supported_features:
-            return service.spec.policy.alarms
-        return ()
-
-    def get_supervisor_version(self, member: MemberId) -> HostVersion | None:
-        """Return the version of another member's supervisor, or None if it is unknown."""
-        key = f"{member.hex()}/{HOST_FACT_NAME}"
-        record = read_host_fact(self.host.records, member, HOST_FACT_NAME)
-        if member == self.own_member_id or record is None or record.body is None:
-            self._decoded_by_key.pop(key, None)
-            return None
-        cached_record, cached_version = self._decoded_by_key.get(key, (None, None))
-        version: HostVersion | None = cached_version
-        if cached_record is not record:
-            try:
-                version = read_version(record)
-            except InputError:
-                version = None
-            self._cache(key, record, version)
-        return version
 
     def _cache(self, key: str, record: Record, decoded: object) -> None:
         """Keep a decoded fact, and occasionally drop those of the members that are forgotten."""
@@ -306,7 +254,6 @@ class ObservedRollouts:
                 self.own_member_id,
                 self._began_at,
                 lambda member: self.report(member, group),
-                self.get_supervisor_version,
             )
             self._observers[group] = observer
         return observer.view(
@@ -407,7 +354,6 @@ class ObservedRollouts:
                 return None
             return RevisionSummary(
                 rollout.id,
-                rollout.policy.alarms,
                 rollout.desired,
                 rollout.target,
                 rollout.settled_mark,

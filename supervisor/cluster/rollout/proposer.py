@@ -53,6 +53,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.acknowledgements import format_member_names
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
+from supervisor.model.groups.member_versions import read_member_version
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 from supervisor.ring import permits
@@ -551,7 +552,7 @@ class Proposer:
                 membership_epoch=member.membership_epoch,
                 running_state=_get_running_state(member, group, is_fleet_group=is_fleet_group),
                 is_rolling=member.strategy == Strategy.ROLLING,
-                version=self.observed.get_supervisor_version(bytes.fromhex(member.sys.member_id)),
+                version=read_member_version(self.host.records, bytes.fromhex(member.sys.member_id)),
             )
             for member, name in zip(members, format_member_names(members), strict=True)
         ]
@@ -590,10 +591,10 @@ class Proposer:
         is_at_once = strategy == Strategy.AT_ONCE and self.observed.is_fleet_group(group)
         return policy.as_single_batch() if is_at_once else policy
 
-    def check_members_can_roll_out(self, group: ServiceGroup, policy: Policy | None = None) -> None:
+    def check_members_can_roll_out(self, group: ServiceGroup) -> None:
         """Raise the errors about the group's members that `propose` would, without writing."""
         self._refuse_unpermitted_group(group)
-        check_members_can_roll_out(group, policy or self.policy_of(group), self.candidates(group))
+        check_members_can_roll_out(group, self.candidates(group))
 
     def _refuse_unpermitted_group(self, group: ServiceGroup) -> None:
         """Raise ConflictError if a first rollout has no members because they all lack permits."""

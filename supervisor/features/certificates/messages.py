@@ -12,7 +12,7 @@ from supervisor.base.control.messages import Duration, GroupRequest, OperatorRol
 
 
 class CertificateRow(Struct, kw_only=True):
-    """The state of one certificate. Older supervisors omit the optional fields."""
+    """The state of one certificate."""
 
     group: str
     name: str
@@ -152,7 +152,7 @@ class CertificateHosts(Struct, kw_only=True):
 class CertificateHostsList(Struct, kw_only=True):
     group: str
     rows: list[CertificateHosts]
-    older_hosts: list[str]  # The group's hosts that do not support restrictions.
+    older_hosts: list[str] = []  # A client with Stead 0.5.0 requires this key.
 
 
 class ChangeCertificateHosts(GroupRequest[CertificateHostsList], tag="certificate hosts"):

@@ -99,7 +99,7 @@ def build_certificate_rows(
 
 
 def is_restriction_broken(host: HostPort, group: str, name: str) -> bool:
-    """Return whether an excluded host can read a certificate, as after an older host's order."""
+    """Return whether an excluded host can read a certificate."""
     key = documents.secret_name(name)
     if (allowed := get_allowed_readers(host.records, group, key)) is None:
         return False

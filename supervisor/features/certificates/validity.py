@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from msgspec import UNSET
-
-from steadlib.compat import legacy_text
 from supervisor.base.domain_names import can_be_certified
 from supervisor.features.certificates.core.documents import covers
 from supervisor.features.certificates.messages import CertificateRow
@@ -18,8 +15,6 @@ def is_issued(row: CertificateRow) -> bool:
 
 def has_failed_order(row: CertificateRow) -> bool:
     """Return whether the last attempt to obtain a certificate has failed."""
-    if row.stage is UNSET:  # Older hosts report the stage only as text.
-        return legacy_text.has_failed_certificate_order(row.state)
     return row.stage == "failed"
 
 

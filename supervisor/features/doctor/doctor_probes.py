@@ -22,12 +22,10 @@ from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Final
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from hart.keys.cache import KeyCache, KeyKind
 from hart.root import DEFAULT_ROOT, Root
-from steadlib.compat import legacy_text
 from steadlib.errors import ErrorCode, FormatError, SteadError, UnavailableError
 from steadlib.files import has_acl, is_visible_path
 from steadlib.http.network_error import describe_network_error
@@ -436,9 +434,6 @@ def add_supervisor(facts: Facts, settings: Settings) -> Facts:
             isolation_warning=describe_low_reachability(ring.counts),
             ring_limits=limits,
         )
-    uses_cgroups = status.uses_cgroups
-    if uses_cgroups is None:  # Older supervisors only describe this in text.
-        uses_cgroups = legacy_text.uses_cgroups(status.containment)
     return replace(
         facts,
         runs_services_as_own_user="--own-user" in read_command_line(status.pid),
@@ -446,7 +441,7 @@ def add_supervisor(facts: Facts, settings: Settings) -> Facts:
         supervisor_pid=status.pid,
         holder_pid=status.holder_pid,
         containment=status.containment,
-        uses_cgroups=uses_cgroups,
+        uses_cgroups=bool(status.uses_cgroups),
         spec_errors=tuple(status.errors),
     )
 
@@ -454,11 +449,8 @@ def add_supervisor(facts: Facts, settings: Settings) -> Facts:
 def find_root_services(rows: list[ServiceRow]) -> Iterator[tuple[str, str]]:
     """Yield (service, reason) for each service that runs as root instead of its intended user."""
     for row in rows:
-        reason = row.as_root
-        if reason is UNSET:  # Older supervisors only mention this in the notice.
-            reason = legacy_text.find_root_reason(row.notice or "")
-        if reason:
-            yield row.service, reason
+        if row.as_root:
+            yield row.service, row.as_root
 
 
 def find_certificate_problems(listing: CertificateList) -> Iterator[tuple[str, str, str]]:

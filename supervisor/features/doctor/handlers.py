@@ -66,12 +66,9 @@ async def capabilities(
                 result.services_outside_reserve.append(name)
         return result
 
-    missing_limits = get_missing_limits(host)
-    if missing_limits is None:
-        missing_limits = {"memory": "the holder is too old; run stead sup upgrade"}
     return replace(
         await run_in_thread(probe, name="examining this host", nice=0),
-        missing_limits=missing_limits,
+        missing_limits=get_missing_limits(host),
         reserves_memory=host.settings.reserved_memory != 0,
         address=host.sys.ip,
         depot_url=host.depots.configured_url or "",

@@ -13,7 +13,6 @@ from typing import Final
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import ConflictError, NotFoundError
-from steadlib.listing import summarize_names
 from supervisor.api import permits
 from supervisor.api.backing_services.sharing import get_backing_group
 from supervisor.api.commands.configuration.config import format_author
@@ -26,7 +25,6 @@ from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
-from supervisor.compat.older_members import is_older_member
 from supervisor.features.certificates.core import documents
 from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.gossip.engine.core.record_exchange import has_left
@@ -34,6 +32,7 @@ from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberId
 from supervisor.gossip.record_types import departed_key
+from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
@@ -138,20 +137,13 @@ def require_expellable(host: Host, member: MemberId, name: str) -> None:
             "cannot be expelled from this host, because this host would not remain in the ring",
             next="run the command on another member",
         )
-    outdated = [
-        other.display_name
+    remaining = [
+        other
         for other in ring.members
         if other.id != member
         and not has_left(host.records.get(departed_key(other.id)), other.generation)
-        and is_older_member(host.records, other.id)
     ]
-    if outdated:
-        raise ConflictError(
-            f"member {name}",
-            f"cannot be expelled while {summarize_names(outdated)} cannot fetch the new key, "
-            "because of an older version of Stead",
-            next="upgrade them with stead sup upgrade, or remove them with stead ring depart",
-        )
+    require_supported_members(host.records, remaining)  # All of them must fetch the new key.
 
 
 async def remove_from_readers(host: Host, member: MemberId) -> None:

@@ -29,6 +29,7 @@ from typing import Final, assert_never
 
 from steadlib.errors import ConflictError, DeniedError, InputError, SteadError
 from steadlib.listing import summarize_names
+from steadlib.version import UPGRADE_THROUGH_OLDEST
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
@@ -223,7 +224,7 @@ class ChangeDriver(HostPart):
         members = [member for member in view.hosts if member.member_id in member_ids]
         if too_old := [member.name for member in members if not member.is_supported]:
             reason = f"waiting for an upgrade of Stead on {summarize_names(too_old)}"
-            return build_blocked(reason, f"run stead sup upgrade on {summarize_names(too_old)}")
+            return build_blocked(reason, UPGRADE_THROUGH_OLDEST)
         late = [member.name for member in members if member.is_reachable and not member.is_current]
         if late:
             return build_pending(f"waiting for {summarize_names(late)} to follow the revision")

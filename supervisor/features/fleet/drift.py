@@ -145,7 +145,7 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
         if change is not None and progress is not None and change.has_failed:
             culprit = _find_culprit(change, progress)
             text = _describe_failed_step(progress, culprit)
-        # Only hosts with Stead 0.4.0 publish rejections, when they undo a spec.
+        # Only a document in format 1 has rejections.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
             text = f"was rolled back: {reason}"
         else:

@@ -7,7 +7,7 @@ This module reads the ring and writes the electorates. core/electors.py makes th
   permit for the group. An elector that does not run the service has none, so the others write.
 - The writers take turns, so that they do not write at the same time. The leader writes at once.
   Each further host waits TURN_S longer for the same decision, and so acts only if the earlier ones
-  cannot, as when they run an older version of Stead.
+  cannot.
 - A write names the version that it replaces, and is not marked as an operator's request. That mark
   is how a manual `stead lease electorate` is recognized.
 - Electors that the hosts choose themselves depend on each host's view. Such a choice must stay the

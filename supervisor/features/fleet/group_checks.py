@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from hart.config.layers import PACKAGE_LAYER, layered
@@ -29,6 +30,7 @@ from hart.keys.cache import KeyCache, KeyKind, parse_key
 from hart.metafiles import Metadata
 from hart.toml import dumps
 from steadlib.errors import InputError, NotFoundError, SteadError, UsageError
+from steadlib.version_check import build_too_old_error
 from supervisor.api.commands.configuration import config_store
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -64,6 +66,8 @@ from supervisor.service.depot.depot_access import Depots
 async def check_groups(
     host: Host, request: CheckGroups, _: ProgressCallback
 ) -> dict[str, GroupVerdict]:
+    if any(draft.declared_version is not UNSET for draft in request.drafts.values()):
+        raise build_too_old_error("your machine")  # It has yet to change anything.
     view, verdicts = read_view(host), {}
     for name, draft in request.drafts.items():
         try:
@@ -144,7 +148,6 @@ class GroupCheck:
             verdict,
             edit=edit,
             effects=await self._predict_effects(verdict.config) if has_effects else [],
-            rolled_back_version=record.declared_version if is_held else 0,
         )
 
     # --- Choosing a release

@@ -95,7 +95,7 @@ class GroupStates:
             return None
         if config.spec or not config.spec_hash:
             return config.spec or self.find_base_spec(group)
-        # An older host has copied this version with only the hash of its spec.
+        # This stored copy of a version has only the hash of its spec.
         originals = (item for item in self._host.group_configs.list_all(group) if item.spec)
         return next((item.spec for item in originals if item.spec_hash == config.spec_hash), None)
 

@@ -83,7 +83,7 @@ class PublishFleet(Request[int], tag="fleet publish"):
     summary: str = ""
     dry_run: bool = False
     checkout: Checkout | None = None  # It is recorded in the history.
-    groups: dict[str, GroupRequest] | None = None  # None if the client is older than format 2.
+    groups: dict[str, GroupRequest] | None = None  # None in a dry run.
     retry: bool = False  # Whether to try the changes again that were rolled back.
     # For each service that hosts lose, the services that need its ports or its data there.
     successors: dict[str, tuple[str, ...]] = {}

@@ -10,7 +10,7 @@ CheckGroups with a *draft* of each group, for which the host returns a *verdict*
   file, is changing to it, was rolled back, or has drifted.
 """
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from supervisor.base.control.messages import OperatorRole, Request
 from supervisor.features.fleet.core.comparison import Standing
@@ -83,6 +83,7 @@ class GroupDraft(Struct, kw_only=True):
     spec: str = ""  # Empty if the file only configures the group.
     config: str = ""
     scope: ConfigScope | None = None  # None if the draft does not come from a file.
+    declared_version: int | UnsetType = UNSET  # Only a client that is too old sends this.
 
 
 class GroupVerdict(Struct, kw_only=True):
@@ -106,7 +107,6 @@ class GroupVerdict(Struct, kw_only=True):
     release: str | None = None  # None if the group keeps its release, or its hosts choose one.
     edit: GroupEdit | None = None  # How the draft differs from the published file and the group.
     effects: list[str] = []  # What the responding host's member does with the configuration.
-    rolled_back_version: int = 0  # Only older clients read this version of a held configuration.
 
 
 class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):

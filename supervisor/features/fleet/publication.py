@@ -26,7 +26,6 @@ from msgspec.structs import replace
 from supervisor.features.fleet import permits
 from supervisor.features.fleet.core.change import Change
 from supervisor.features.fleet.core.change_building import (
-    Removals,
     StepDraft,
     build_changes,
     find_removals,
@@ -57,8 +56,7 @@ STEP_ID_BYTES: Final = 8
 class Publication:
     """One request to publish.
 
-    `view` shows the fleet before the request, and `groups` has all groups of the file. Those in
-    `forced` get a step even if they already have the wanted settings.
+    `view` shows the fleet before the request, and `groups` has all groups of the file.
     """
 
     def __init__(
@@ -66,12 +64,9 @@ class Publication:
         view: FleetView,
         request: PublishFleet,
         groups: Mapping[str, WantedGroup],
-        forced: Sequence[str] = (),
     ) -> None:
         self._view, self._request, self._groups = view, request, groups
         self._edits = {name: compare_edit(view, wanted) for name, wanted in groups.items()}
-        for name in forced:
-            self._edits[name] = replace(self._edits[name], is_edited=True, differs=True)
         self._open_changes = view.list_open_changes()
         self._selection = select_groups(self._edits, self._open_changes, retry=request.retry)
         self.changing = [
@@ -172,11 +167,9 @@ class Publication:
             for progress in earlier
             if progress.change.id in taken_over and not progress.is_complete
         ]
-        removals = Removals()
-        if request.groups is not None:  # An older client does not say which services stop first.
-            removals = find_removals(
-                view.declaration, content.declaration, unfinished, request.successors
-            )
+        removals = find_removals(
+            view.declaration, content.declaration, unfinished, request.successors
+        )
         return build_changes(
             change_id=content.id.hex(),
             revision=revision,

@@ -8,7 +8,7 @@ them in memory, and the request to publish names them by their hashes.
 - A changed file is refused if the fleet, or a group that it changes, has changed since the client
   made its plan.
 - A dry run only checks the declaration and its size.
-- A request without `groups` comes from Stead 0.4.0, and this host completes it.
+- A client or a reachable member whose Stead is too old is refused.
 
 The revision has a *step*, a rollout, for each group that changes, which the group's hosts carry
 out. They leave a *mark* with the revision's number in the group's rollout document.
@@ -24,8 +24,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, DeniedError, FormatError, SteadError
+from steadlib.errors import ConflictError, FormatError, SteadError
 from steadlib.limits import FACT_NAME_MAX, SERVICES_MAX
+from steadlib.version_check import build_too_old_error
 from supervisor.api.commands.configuration.config_change import build_conflict_error
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
@@ -34,7 +35,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
-from supervisor.features.fleet import first_client, permits
+from supervisor.features.fleet import permits
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
@@ -46,6 +47,7 @@ from supervisor.features.fleet.messages import APPLY_AGAIN, PublishFleet, StageC
 from supervisor.features.fleet.publication import Publication
 from supervisor.features.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
+from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
@@ -84,7 +86,10 @@ async def stage_configs(host: Host, request: StageConfigs, _: ProgressCallback) 
 @handler()
 async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback) -> int:
     check_declaration(request.declaration, say)
+    if request.groups is None and not request.dry_run:
+        raise build_too_old_error("your machine")
     await admission.await_ring(host, say)
+    require_supported_members(host.records, host.ring.members.list_live_members())
     async with host.parts[Publisher].lock:
         view = read_view(host)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
@@ -92,9 +97,6 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
             revision = choose_revision(view, request.declaration)
             encode_body(revise(view.document, request.declaration, revision), request)
             return revision
-        if request.groups is None:
-            declaration = first_client.complete_declaration(request.declaration, view.declaration)
-            request = replace(request, declaration=declaration)
         revision = await publish(view, request)
         if host.records.is_locked:
             await permits.record(host, request.declaration, view.declaration)
@@ -118,13 +120,8 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     if request.declaration.defaults_version < view.declaration.defaults_version:
         cause = "was last applied by a newer Stead, whose defaults this command would undo"
         raise ConflictError(SUBJECT, cause, next="upgrade Stead on this machine")
-    if request.groups is None:
-        groups = first_client.read_groups(view, request.declaration)
-        # That client has stored the configurations itself, but these groups still need a step.
-        forced = first_client.list_reconfigured(view, request.declaration)
-    else:
-        groups, forced = read_groups(view, request), []
-    publication = Publication(view, request, groups, forced)
+    groups = read_groups(view, request)
+    publication = Publication(view, request, groups)
     # In a locked ring, a host may run a group only with a permit that the operator has signed.
     signed = sign_permits(view, request.declaration) if host.records.is_locked else ()
     # After a restore, a host may have followed a later revision than the ring has. It ignores the
@@ -137,12 +134,7 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     if not publication.is_unchanged:
         require_planned_state(view, request, publication)
     revision = choose_revision(view, request.declaration)
-    try:
-        content = await publication.build_content(revision, list_releases(view, request, groups))
-    except DeniedError:
-        if request.groups is None:
-            raise first_client.build_denial() from None
-        raise
+    content = await publication.build_content(revision, list_releases(request, groups))
     body = encode_body(replace(content, permits=signed), request)
     try:
         await host.ring.put(
@@ -207,16 +199,11 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
 
 
 def list_releases(
-    view: FleetView, request: PublishFleet, groups: Mapping[str, WantedGroup]
+    request: PublishFleet, groups: Mapping[str, WantedGroup]
 ) -> dict[str, str | None]:
-    """Return each group's release: the client's choice, or this host's for an older client."""
+    """Return the release that the client has chosen for each group, or None."""
     requests = request.groups or {}
-    return {
-        name: requests[name].release
-        if name in requests
-        else first_client.choose_release(view, item)
-        for name, item in groups.items()
-    }
+    return {name: requests[name].release if name in requests else None for name in groups}
 
 
 def require_planned_state(view: FleetView, request: PublishFleet, publication: Publication) -> None:

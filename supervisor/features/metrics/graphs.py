@@ -14,8 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib.compat import legacy_text
-from steadlib.errors import DeniedError, ErrorCode, NotFoundError, SteadError
+from steadlib.errors import DeniedError, NotFoundError, SteadError
 from supervisor.base import clock
 from supervisor.features.metrics.core.graph import (
     Graph,
@@ -37,9 +36,6 @@ QUERIED_HOSTS_MAX: Final = 16
 RESPONSE_TIMEOUT_S: Final = 2.0
 WEB_SERVER: Final = "web-server"  # The package name of the reverse proxy.
 PRESERVED_PARAMS: Final = ("q", "zone", "attention", "from")
-OLD_VERSION_MESSAGE: Final = (
-    "this version of Stead does not record metrics; next: stead sup upgrade"
-)
 
 
 class HostMetrics(Struct, frozen=True, kw_only=True):
@@ -178,8 +174,7 @@ async def _fetch_metrics(context: PageContext, member: str, request: GetMetrics)
         return HostMetrics(
             series={},
             capacity={},
-            # "figures" is the stored name of the metrics command.
-            error=OLD_VERSION_MESSAGE if is_unknown_command(error, "figures") else cause,
+            error=cause,
         )
     capacity = {name: parse_measurement(value) for name, value in reply.capacity.items()}
     return HostMetrics(
@@ -187,16 +182,6 @@ async def _fetch_metrics(context: PageContext, member: str, request: GetMetrics)
         capacity=capacity,
         error=reply.sampling_error or "",
     )
-
-
-def is_unknown_command(error: SteadError, command: str) -> bool:
-    """Return whether an error means that the host's Stead version predates a command.
-
-    Such a host has either no role or no handler for the command.
-    """
-    if error.error_code == type(error).error_code:  # Old hosts send no specific error code.
-        return legacy_text.is_about_command(error.thing, command)
-    return error.error_code == ErrorCode.UNKNOWN_COMMAND
 
 
 def _build_section(

@@ -21,7 +21,6 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from steadlib.cli.duration import format_duration
-from steadlib.compat import legacy_text
 from steadlib.errors import InputError, SteadError, with_next
 from steadlib.http.loopback import is_loopback
 from steadlib.limits import NOTIFY_KEPT_S, NOTIFY_POLL_S
@@ -320,9 +319,8 @@ class Notifier(HostPart):
             ):
                 with suppress(InputError):
                     expires_at = decode_map(record.body, subject=CERTIFICATE).get("until")
-                    subject = legacy_text.GATEWAY_EXPIRY_SUBJECT.format(
-                        host=member.announcement.name
-                    )
+                    # Hosts compare hashes of the subjects, so that only one of them notifies.
+                    subject = f"The certificate of the gateway on {member.announcement.name}"
                     expiry_times[subject] = coerce_timestamp(expires_at)
                     titles[subject] = f"The gateway certificate on {member.announcement.name}"
         record = records.get(operators.DOCUMENT)
@@ -331,7 +329,7 @@ class Notifier(HostPart):
             for public_id, token in tokens.items():
                 if token.parent_id:  # The token was derived from another one.
                     continue
-                subject = legacy_text.OPERATOR_EXPIRY_SUBJECT.format(id=public_id, name=token.name)
+                subject = f"Token {public_id} of operator {token.name}"
                 expiry_times[subject] = float(token.expires_at)
                 titles[subject] = f"Token {public_id} of operator {token.name}"
         return expiry_times, titles

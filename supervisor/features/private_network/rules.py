@@ -95,7 +95,6 @@ class TunnelStatus(Struct, frozen=True):
     addresses: tuple[str, ...] = ()
     routes: tuple[str, ...] = ()
     links: dict[str, Link] = {}
-    has_fallbacks: bool = False  # The tunnel of 0.2.0 rejects a configuration with that key.
 
 
 def read_private_network(table: Mapping[str, object], member_id: str) -> PrivateNetwork:

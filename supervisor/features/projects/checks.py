@@ -29,7 +29,6 @@ class CheckKind(StrEnum):
     RETURNED_HOST = "returned host"
     DATA_HOST = "data host"
     HOST = "host"
-    UNCLASSIFIED = "unclassified"  # An outage that a host with an older version reports.
     DISK = "disk"
     MEMORY = "memory"
     TUNNEL = "tunnel"

@@ -6,14 +6,11 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.features.projects.checks import RANKS, CheckKind
 from supervisor.features.projects.core import verdict
 from supervisor.features.projects.messages import (
     ArchiverView,
     CheckProject,
     GetArchiverView,
-    GetProjectProblems,
-    ProjectProblem,
     ProjectReport,
 )
 from supervisor.features.projects.project_checks import load_projects
@@ -26,19 +23,6 @@ from supervisor.features.projects.record import Record
 from supervisor.features.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.verdict import Level
-
-
-@handler()
-async def list_project_problems(
-    host: Host, request: GetProjectProblems, _: ProgressCallback
-) -> list[ProjectProblem]:
-    report = await build_project_report(host, request.service)
-    return [
-        ProjectProblem(rank=check.rank, key=check.saw, text=check.saw)
-        for check in report.checks
-        if check.result is Level.FAILED and check.rank <= RANKS[CheckKind.JOB]
-    ]
 
 
 @handler()

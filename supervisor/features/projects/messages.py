@@ -36,23 +36,3 @@ class ArchiverView(Struct, frozen=True, kw_only=True):
 class GetArchiverView(Request[ArchiverView], tag="project archiver"):
     required_role = OperatorRole.VIEW
     service: str
-
-
-class ProjectProblem(Struct, kw_only=True):
-    """A reason why a project is not healthy.
-
-    A problem with a lower `rank` may be the cause of those with a higher one. All hosts use the
-    same `key` for the same problem.
-    """
-
-    rank: int
-    key: str
-    text: str
-
-
-class GetProjectProblems(Request[list[ProjectProblem]], tag="project problems"):
-    """List the outages of a project. Only clients and hosts without `CheckProject` use this."""
-
-    required_role = OperatorRole.VIEW
-    service: str
-    members: list[str]  # The member IDs of the project's hosts.

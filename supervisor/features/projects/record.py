@@ -130,7 +130,7 @@ class Record(Struct, frozen=True, kw_only=True):
     - `deployments` is ordered from oldest to newest.
     - `states` is the history of the project's changes, ordered from oldest to newest.
     - `failures` lists the recent failed deployments, which are no states to return to.
-    - `default_jobs` is unused. Older hosts refuse a record without it.
+    - `default_jobs` is unused. Stead 0.5.0 refuses a record without it.
     - `deployers` maps signing keys to users.
     - `operators_source` is the checkout that has last changed the operators of the ring.
     - `options` (for `svc load`), `certificates`, `database` and `backup_at` are the most recently

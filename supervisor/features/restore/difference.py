@@ -30,7 +30,7 @@ from supervisor.features.restore.core.plan import (
 )
 from supervisor.features.restore.driver import is_quarantined_by_restore
 from supervisor.features.restore.messages import Comparison, GroupDifference, KeyComparison
-from supervisor.features.restore.recorder import read_history, supports_restores
+from supervisor.features.restore.recorder import read_history
 from supervisor.model.groups.config_diff import diff_configs
 from supervisor.model.groups.web_routes import iter_claims, iter_member_claims
 from supervisor.model.groups.web_table import (
@@ -90,17 +90,11 @@ def inspect_group(host: Host, group: ServiceGroup, policy: Policy) -> CurrentGro
         active_target_text=active_target_text,
         uses_rollouts=uses_rollouts,
         delay_reason=delay_reason,
-        blocked_reason=_find_obstacle(host, group, policy),
-        unreporting_hosts=[
-            member.sys.hostname
-            for member in members
-            if member.is_reachable
-            and not supports_restores(host, bytes.fromhex(member.sys.member_id))
-        ],
+        blocked_reason=_find_obstacle(host, group),
     )
 
 
-def _find_obstacle(host: Host, group: ServiceGroup, policy: Policy) -> str:
+def _find_obstacle(host: Host, group: ServiceGroup) -> str:
     """Return why no rollout can be started for a group, or "" if one can."""
     read_error = host.rollouts.get_read_error(group)
     if read_error:
@@ -117,7 +111,7 @@ def _find_obstacle(host: Host, group: ServiceGroup, policy: Policy) -> str:
             )
     try:
         # This raises an error if the group's members cannot take part in a rollout.
-        host.proposer.check_members_can_roll_out(group, policy)
+        host.proposer.check_members_can_roll_out(group)
     except SteadError as error:
         return with_next(error)
     return ""

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from hart.version import ident_key
 from steadlib.cli.duration import describe_duration
-from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, NotFoundError, SteadError, with_next
 from steadlib.limits import (
     HISTORY_POLL_S,
@@ -45,7 +44,7 @@ from supervisor.features.restore.core.document import (
     StepState,
 )
 from supervisor.features.restore.core.plan import format_names, has_same_values
-from supervisor.features.restore.recorder import is_history_writer, read_history, supports_restores
+from supervisor.features.restore.recorder import is_history_writer, read_history
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberHealth, Record
 from supervisor.model.groups import acknowledgements
@@ -143,9 +142,7 @@ def _refresh_config_step(host: Host, restore: Restore, step: RestoreStep) -> Res
 
 def _is_applied_by(restore: Restore, config: ConfigDocument) -> bool:
     """Return whether this restore applied the configuration."""
-    if config.restore_id:
-        return config.restore_id == restore.id
-    return legacy_text.mentions_restore(config.reason, restore.id)
+    return config.restore_id == restore.id
 
 
 def _get_due_time(host: Host, restore: Restore) -> float:
@@ -235,8 +232,7 @@ class RestoreDriver(HostPart):
         )
         if author == host.rollouts.own_member_id:
             return True
-        can_author_drive = reachable and supports_restores(host, author)
-        return not can_author_drive and is_history_writer(host)
+        return not reachable and is_history_writer(host)
 
     async def _advance(self, stored: Restore, record: Record) -> None:
         """Start the steps that are due, and store the restore if any step's state has changed."""
@@ -343,7 +339,6 @@ class RestoreDriver(HostPart):
             raise NotFoundError(
                 f"configuration {step.target.config} of {group}", "is no longer stored"
             )
-        # Hosts that run an earlier version look for the restore ID in this text.
         reason = f"{format_title(restore)} ({restore.id})"
         if restore.reason:
             reason += f": {restore.reason}"

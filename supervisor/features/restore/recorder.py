@@ -31,9 +31,7 @@ from supervisor.cluster.rollout.core import document
 from supervisor.features.restore.core import history
 from supervisor.features.restore.core.history import GroupHistory
 from supervisor.features.restore.wrong_clock import correct_times
-from supervisor.gossip.messages import MemberId
 from supervisor.model.groups import config
-from supervisor.model.groups.facts import RESTORES_FEATURE
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 
@@ -76,24 +74,11 @@ def list_job_groups(host: Host) -> set[str]:
     }
 
 
-def supports_restores(host: Host, member: MemberId) -> bool:
-    """Return whether a member's version of Stead has the restore feature."""
-    version = host.rollouts.get_supervisor_version(member)
-    return member == host.rollouts.own_member_id or (
-        version is not None and RESTORES_FEATURE in version.supported_features
-    )
-
-
 def is_history_writer(host: Host) -> bool:
     """Return whether this host is responsible for writing the ring's histories."""
-    capable_members = (
-        member.id
-        for member in host.ring.members.list_live_members()
-        if supports_restores(host, member.id)
-    )
+    live_members = (member.id for member in host.ring.members.list_live_members())
     return (
-        not host.ring.departure_reason
-        and next(capable_members, None) == host.rollouts.own_member_id
+        not host.ring.departure_reason and next(live_members, None) == host.rollouts.own_member_id
     )
 
 

@@ -21,7 +21,7 @@ from supervisor.gossip.messages import Record, RecordVersion
 from supervisor.gossip.records.records import Records
 
 FORMAT: Final = 1
-# This format has the same layout. It stops version 0.1.0, which would drop the records with proofs.
+# The snapshot of a ring that is or has been locked has the same layout, and records with proofs.
 LOCKED_FORMAT: Final = 2
 # Each secret is stored twice, as a record and as a decrypted value.
 SIZE_MAX: Final = 2 * RING_DOCUMENTS_BYTES

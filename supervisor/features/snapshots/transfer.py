@@ -15,11 +15,9 @@ from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.handover import vacate_if_orphaned
-from supervisor.compat.older_members import read_features
 from supervisor.features.snapshots import rules
 from supervisor.features.snapshots.content import FORMAT, LOCKED_FORMAT, Snapshot, select_records
 from supervisor.gossip.keys.identity import member_id
-from supervisor.model.groups.facts import LOCK_FEATURE, LOCKED_SNAPSHOTS_FEATURE
 from supervisor.model.lock.operator_list import NEVER_LOCKED
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
@@ -97,21 +95,12 @@ def take_snapshot(host: Host, previous: Snapshot, *, adds_values: bool = True) -
         hosts=frozenset(
             key for key in previous.hosts if key in readers or host.ring.members.get(member_id(key))
         ),
-        format=choose_format(host) or previous.format,
+        format=choose_format(host),
     )
 
 
-def choose_format(host: Host) -> int | None:
-    """Return a format that all members can read, or None while a live one's version is unknown."""
-    if host.ring.lock.operators == NEVER_LOCKED:
-        return FORMAT
-    for member in host.ring.members:
-        features = read_features(host.records, member.id) or ()
-        if LOCK_FEATURE in features and LOCKED_SNAPSHOTS_FEATURE not in features:
-            return FORMAT
-    live = host.ring.members.list_live_members()
-    is_known = all(read_features(host.records, member.id) is not None for member in live)
-    return LOCKED_FORMAT if is_known else None
+def choose_format(host: Host) -> int:
+    return FORMAT if host.ring.lock.operators == NEVER_LOCKED else LOCKED_FORMAT
 
 
 def list_missing_secrets(host: Host, snapshot: Snapshot, role_key: bytes = b"") -> list[str]:

@@ -25,7 +25,6 @@ from msgspec import Struct
 
 from hart.toml import dumps, loads
 from steadlib.errors import ConflictError, SteadError, UnavailableError, UsageError
-from supervisor.features.metrics.graphs import is_unknown_command
 from supervisor.features.web_base.context import PageContext
 from supervisor.features.web_base.rendering import format_hostnames, render_page, see_other
 from supervisor.features.web_ui.config_edit import (
@@ -170,22 +169,13 @@ async def _fetch_form(context: PageContext, group: str) -> tuple[str, ConfigForm
     same_host = [member for member in reachable if member.sys.member_id == context.form.get("on")]
     members = same_host or reachable
     hint = f"stead config apply {group} FILE"
-    try:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(REQUEST_TIMEOUT_S):
-                hostname, current_form = await query_member(
-                    context, members, GetConfigForm(group=group)
-                )
-            if current_form is not None:
-                return hostname, current_form
-    except SteadError as error:
-        if not is_unknown_command(error, "config form"):
-            raise
-        raise UnavailableError(
-            f"configuration of {group}",
-            "cannot be edited here: the group's host runs an older version of Stead",
-            next=hint,
-        ) from None
+    with suppress(TimeoutError):
+        async with asyncio.timeout(REQUEST_TIMEOUT_S):
+            hostname, current_form = await query_member(
+                context, members, GetConfigForm(group=group)
+            )
+        if current_form is not None:
+            return hostname, current_form
     raise UnavailableError(
         f"configuration of {group}",
         "cannot be edited here: no host that runs the group is responding",
@@ -194,10 +184,7 @@ async def _fetch_form(context: PageContext, group: str) -> tuple[str, ConfigForm
 
 
 def _get_displayed_config(current_form: ConfigForm) -> Mapping[str, object]:
-    """Return the displayed configuration with TOML dates preserved.
-
-    A host that runs an earlier version sends dates only as strings.
-    """
+    """Return the displayed configuration with TOML dates preserved."""
     return (
         loads(current_form.toml, thing="the configuration")
         if current_form.toml is not None

@@ -16,7 +16,6 @@ from typing import Final
 from aiohttp import web
 
 from steadlib.cli.text_layout import SafeOutputDecoder
-from steadlib.compat import legacy_text
 from steadlib.errors import ErrorCode, NotFoundError, SteadError
 from supervisor.base import clock
 from supervisor.base.control.names import parse_service_name
@@ -144,9 +143,5 @@ async def _search_lines(
                 ]
                 yield len(lines), matches
     except NotFoundError as error:
-        # An empty log is not an error. Old hosts report it without a specific error code.
-        is_from_old_host = (
-            error.error_code == NotFoundError.error_code and legacy_text.is_about_log(error.thing)
-        )
-        if error.error_code != ErrorCode.EMPTY_LOG and not is_from_old_host:
+        if error.error_code != ErrorCode.EMPTY_LOG:  # An empty log is not an error.
             raise

@@ -17,7 +17,7 @@ from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode_map, encode
 from supervisor.gossip.messages import Record
 
-FIELD: Final = "lineage"  # The field of a document's body. Older versions ignore it.
+FIELD: Final = "lineage"  # The field of a document's body.
 SLOTS_MAX: Final = 24  # A full vector takes 300 bytes, for which every type of document has room.
 SLOT_SIZE: Final = 6
 

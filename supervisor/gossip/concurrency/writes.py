@@ -57,7 +57,6 @@ def draft_write(
     expect: int | None,
     revision: int | None = None,
     requested: bool = False,
-    omits_lineage: bool = False,
 ) -> list[Record]:
     """Return the records to store for a write, in order. The last one is the document.
 
@@ -67,7 +66,7 @@ def draft_write(
     """
     plain = records.draft_document(key, body, expect=expect, author=author, revision=revision)
     fields = decode_fields(body)
-    if omits_lineage or not has_lineage(key) or (fields is None and body is not None):
+    if not has_lineage(key) or (fields is None and body is not None):
         return [plain]
     parent = read_current(records, key)
     lineage = parent.inherited_lineage if parent is not None else Lineage()

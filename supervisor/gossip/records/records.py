@@ -83,7 +83,7 @@ RING_DOCUMENT_KEYS: Final = 8000
 # The bytes charged per record in addition to its key and body, so that a flood of empty records
 # also counts against the quota.
 RING_RECORD_OVERHEAD: Final = 256
-# The lineage of a deletion by an older version never arrives, so the wait for it must be limited.
+# A stored deletion may have no lineage at all, so the wait for one must be limited.
 UNDECIDED_MAX: Final = 32
 NO_REVISION = 0  # The revision of a document that has never been written.
 

@@ -23,11 +23,11 @@ from typing import Final, Unpack
 
 from msgspec import Struct, ValidationError, convert, field
 
-from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, ServiceError, UnavailableError
 from steadlib.limits import HOLDER_REPLY_S
 from steadlib.linux import procfs
 from steadlib.local_socket import short_address
+from steadlib.version_check import require_supported_version
 from supervisor.holder import protocol
 from supervisor.holder.protocol import CauseCode, HeldProcess, StartRequest, holder_unavailable
 
@@ -51,8 +51,7 @@ class Exited(Struct, frozen=True, kw_only=True):
     cause_code: str = ""
 
     def was_caused_by(self, code: CauseCode) -> bool:
-        # Old holders send no `cause_code`, so it is derived from their message.
-        return (self.cause_code or legacy_text.classify_exit(self.cause)) == code
+        return self.cause_code == code
 
 
 class SaidReady(Struct, frozen=True, kw_only=True):
@@ -118,8 +117,8 @@ class HolderInfo(Struct, frozen=True, kw_only=True):
     boot_id: str
     pid: int
     containment: str = ""  # A description of how the holder groups a service's processes.
-    cgroups: bool | None = None  # Whether the holder uses cgroups. Old holders do not report this.
-    # The limits that cannot be enforced, each with its reason. Old holders do not report this.
+    cgroups: bool | None = None  # Whether the holder uses cgroups.
+    # The limits that cannot be enforced, each with its reason.
     missing_limits: dict[str, str] | None = None
     # The version of Stead that the holder runs.
     stead_version: str = field(name="program", default="")
@@ -127,8 +126,6 @@ class HolderInfo(Struct, frozen=True, kw_only=True):
     upgrade_count: int = field(name="turn", default=0)
     # The fields of a start request that the holder supports.
     supported_fields: frozenset[str] | None = field(name="takes", default=None)
-    # Whether the holder is from the first release of Stead.
-    is_first_release: bool = field(name="first", default=False)
 
 
 class HolderClient:
@@ -160,9 +157,8 @@ class HolderClient:
     async def hello(self) -> HolderInfo:
         reply = await self._request("hello")
         with _translate_reply_errors():
-            # Only holders from the first release of Stead omit the `supervisor` field.
-            is_first_release = "supervisor" not in reply
-            info = convert({**reply, "first": is_first_release}, HolderInfo)
+            info = convert(reply, HolderInfo)
+        require_supported_version("this host", info.stead_version)
         if info.version != protocol.VERSION:
             raise holder_unavailable(
                 f"uses protocol version {info.version}, expected {protocol.VERSION}",
@@ -189,12 +185,8 @@ class HolderClient:
         return procfs.is_alive(pid)
 
     async def notify_attached(self) -> None:
-        """Tell the holder that the supervisor has taken over the services.
-
-        Older holders neither support nor need this request, so a rejection is ignored.
-        """
-        with suppress(ServiceError):
-            await self._request("attached")
+        """Tell the holder that the supervisor has taken over the services."""
+        await self._request("attached")
 
     async def start(self, service: str, request: StartRequest) -> HeldProcess:
         """Ask the holder to record a process on disk and start it.
@@ -205,7 +197,7 @@ class HolderClient:
         """
         fields = protocol.to_dict(request)
         supported_fields = self.info.supported_fields if self.info is not None else None
-        if supported_fields is not None:  # An older holder may not support every field.
+        if supported_fields is not None:  # The holder may be of the previous release.
             if missing := [
                 description
                 for name, description in protocol.ESSENTIAL_FIELDS.items()
@@ -256,21 +248,6 @@ class HolderClient:
         """
         await self._request("forget", service=service, start_id=start_id)
 
-    @property
-    def supports_promotion(self) -> bool:
-        """Whether the holder can run two instances of a service. Older holders cannot."""
-        return self.info is not None and "listen" in (self.info.supported_fields or ())
-
-    @property
-    def supports_shared_ports(self) -> bool:
-        """Whether the holder lets two instances bind the same port themselves."""
-        return self.info is not None and "own_ports" in (self.info.supported_fields or ())
-
-    @property
-    def supports_views(self) -> bool:
-        """Whether the holder can give a process its private view without a wrapper program."""
-        return self.info is not None and "view" in (self.info.supported_fields or ())
-
     async def promote(self, service: str, *, by: str, former: str) -> None:
         """Make the process registered as `by` the current instance of the service.
 
@@ -282,8 +259,8 @@ class HolderClient:
     def set_deadline(self, service: str, until: float | None) -> None:
         """Have the holder kill a service at a time of `clock.now()`, or never if that is None.
 
-        The reply is ignored. An older holder refuses, and a holder that hangs is no reason to
-        disconnect from it while the supervisor can still renew the lease.
+        The reply is ignored, because a holder that hangs is no reason to disconnect from it while
+        the supervisor can still renew the lease.
         """
         with suppress(UnavailableError):
             self._connection.send("deadline", {"service": service, "until": until})

@@ -28,7 +28,6 @@ class MemberOutcome(Enum):
     FAILED = auto()
     SUPERSEDED = auto()
     PENDING = auto()
-    TOO_OLD = auto()  # The member's version of Stead does not report on this kind of change.
     UNREACHABLE = auto()
 
 
@@ -53,7 +52,6 @@ class Tally(Struct, frozen=True, kw_only=True):
     failed: tuple[tuple[str, str], ...] = ()
     superseded: tuple[str, ...] = ()
     pending: tuple[str, ...] = field(name="silent", default=())
-    too_old: tuple[str, ...] = ()
     unreachable: tuple[str, ...] = ()
 
     @property
@@ -63,9 +61,7 @@ class Tally(Struct, frozen=True, kw_only=True):
 
     @property
     def host_count(self) -> int:
-        return sum(
-            map(len, (self.accepted, self.failed, self.superseded, self.pending, self.too_old))
-        )
+        return sum(map(len, (self.accepted, self.failed, self.superseded, self.pending)))
 
     def __str__(self) -> str:
         parts = [f"applied on {len(self.rendered)} of {self.host_count} hosts"]
@@ -76,8 +72,6 @@ class Tally(Struct, frozen=True, kw_only=True):
             parts.append(f"a newer version is applied on {', '.join(self.superseded)}")
         if self.pending:
             parts.append(f"waiting for {', '.join(self.pending)} to acknowledge")
-        if self.too_old:
-            parts.append(f"Stead on {', '.join(self.too_old)} is too old to report the result")
         return "; ".join(parts)
 
 
@@ -114,7 +108,6 @@ def tally_members(
         ),
         superseded=select(MemberOutcome.SUPERSEDED),
         pending=select(MemberOutcome.PENDING),
-        too_old=select(MemberOutcome.TOO_OLD),
         unreachable=select(MemberOutcome.UNREACHABLE),
     )
 

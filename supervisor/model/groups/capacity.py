@@ -9,19 +9,17 @@ are rejected in rollout/core/proposal.py.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from steadlib.limits import (
     RING_FACTS_BYTES,
-    ROLLOUT_LEGACY_MEMBERS_MAX,
     ROLLOUT_MEMBERS_MAX,
     ROLLOUT_ROSTER_MAX,
 )
 from steadlib.sizes import format_size
-from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember
-from supervisor.model.groups.facts import LARGE_ROLLOUTS_FEATURE, HostVersion
 from supervisor.model.spec.spec import ServiceGroup, Strategy
 
 # The number of reachable hosts for which a ring is designed and benchmarked. A larger ring is
@@ -34,8 +32,6 @@ REMOVE_HOSTS_HINT: Final = (
 _LIMIT_CONSEQUENCE: Final = (
     "release and configuration rollouts are rejected if the number of members exceeds"
 )
-# Returns None if the member's version is unknown or the same as this host's.
-VersionLookup = Callable[[MemberId], HostVersion | None]
 
 
 class CapacityWarning(NamedTuple):
@@ -61,19 +57,16 @@ def suggest_group_split(group: ServiceGroup) -> str:
     )
 
 
-def group_warnings(
-    members: Sequence[GroupMember], get_version: VersionLookup
-) -> Iterator[CapacityWarning]:
+def group_warnings(members: Sequence[GroupMember]) -> Iterator[CapacityWarning]:
     """Yield the warnings for one group. Only groups that use rollouts have limits.
 
     ROLLOUT_MEMBERS_MAX limits the reachable members, and ROLLOUT_ROSTER_MAX limits all members,
-    including unreachable ones. The much lower ROLLOUT_LEGACY_MEMBERS_MAX applies if any host runs a
-    version of Stead that does not support large rollouts.
+    including unreachable ones.
     """
     current_members = [
         member for member in members if member.host_health is not MemberHealth.DEPARTED
     ]
-    if not is_near_limit(len(current_members), ROLLOUT_LEGACY_MEMBERS_MAX):
+    if not is_near_limit(len(current_members), ROLLOUT_MEMBERS_MAX):
         return
     if not any(member.strategy == Strategy.ROLLING for member in current_members):
         return
@@ -93,40 +86,6 @@ def group_warnings(
         yield CapacityWarning(
             condition, f"{_LIMIT_CONSEQUENCE} {ROLLOUT_ROSTER_MAX:,}", REMOVE_HOSTS_HINT
         )
-    yield from _outdated_host_warnings(group, current_members, get_version)
-
-
-def _outdated_host_warnings(
-    group: ServiceGroup, current_members: Sequence[GroupMember], get_version: VersionLookup
-) -> Iterator[CapacityWarning]:
-    """Yield a warning if any member's version of Stead does not support large rollouts."""
-    outdated: list[GroupMember] = []
-    for member in current_members:
-        version = get_version(bytes.fromhex(member.sys.member_id))
-        if version is not None and LARGE_ROLLOUTS_FEATURE not in version.supported_features:
-            outdated.append(member)
-    if outdated:
-        # Prefer a reachable host. `host_health` sorts as alive, suspect and then dead.
-        host_to_upgrade = min(outdated, key=lambda member: member.host_health)
-        condition = (
-            f"{group} has {len(current_members):,} members, of which {len(outdated):,} run an "
-            "older version of Stead"
-        )
-        yield CapacityWarning(
-            condition,
-            f"{_LIMIT_CONSEQUENCE} {ROLLOUT_LEGACY_MEMBERS_MAX}",
-            suggest_upgrade(host_to_upgrade.sys.hostname, host_to_upgrade.host_health),
-        )
-
-
-def suggest_upgrade(name: str, health: MemberHealth) -> str:
-    upgrade = f"run `stead sup upgrade` on {name}"
-    if health is MemberHealth.DEAD:
-        return (
-            f"remove the unreachable host with `stead ring depart {name}`, or {upgrade} when it is "
-            "reachable again"
-        )
-    return upgrade
 
 
 def ring_warnings(reachable: int, facts_bytes: int) -> Iterator[CapacityWarning]:

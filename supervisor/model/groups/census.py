@@ -77,7 +77,7 @@ class ConfigReport(Struct, frozen=True, kw_only=True):
 
     revision: int = 0  # The newest revision that the member has read.
     active_revision: int = 0  # The revision in use.
-    active_hash: str = ""  # The hash of its text. Older versions do not report it.
+    active_hash: str = ""  # The hash of its text.
     outcome: UpdateOutcome = UpdateOutcome.PENDING
     failure_reason: str = ""  # The reason for a failure.
 
@@ -171,18 +171,15 @@ class GroupMember:
     failing: bool = False
     depot_unreachable: bool = False  # True if this member cannot reach the depot.
     policy: Policy | None = None  # The group's rollout policy, if the update strategy is rolling.
-    # The exports that any reader may see, or None if the host's version of Stead is too old to
-    # report them.
+    # The exports that any reader may see, or None if its fact does not name them.
     public_exports: frozenset[str] | None = None
-    # Reports on the most recently changed files, by name. None if the service is not running or the
-    # host has an older version of Stead.
+    # Reports on the most recently changed files, by name. None if the service is not running.
     file_reports_by_name: Mapping[str, FileReport] | None = None
-    # See secret_reports.py. None for older versions of Stead.
+    # See secret_reports.py.
     secret_reports: Mapping[str, SecretReport] | None = None
-    # The Unix time at which this instance reached its current state and health. It is 0 for older
-    # versions of Stead.
+    # The Unix time at which this instance reached its current state and health.
     state_changed_at: int = 0
-    # An identifier of the ready process. It is 0 if there is none, and for older versions of Stead.
+    # An identifier of the ready process. It is 0 if there is none.
     instance_id: int = 0
     # The ID of the rollout that was updating the member at the time `state_changed_at`.
     rollout_id: str = ""
@@ -197,12 +194,12 @@ class GroupMember:
     advertised_ip: str = field(default="", compare=False)
     # The releases in the group's history that are not installed on the host.
     missing_releases: tuple[Ident, ...] = ()
-    # None if the service is working or being updated, and for older versions of Stead.
+    # None if the service is working or being updated.
     failure: ServiceFailure | None = None
-    turn: TurnReport | None = None  # None for older versions of Stead, which take no turns.
+    turn: TurnReport | None = None
     awaits_balancer: bool = False  # True if it is ready, but a load balancer sends it no requests.
     # The last lease token that its process has accepted as the leader. It is None without the
-    # leader topology, and for older versions of Stead.
+    # leader topology.
     accepted_term: int | None = None
     awaits_data: bool = False  # True if it is empty, and waits for the group's founder.
     # True if it has the leader topology, and has not started since its data directory was empty.

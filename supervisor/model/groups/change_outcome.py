@@ -83,4 +83,4 @@ def judge_tally(tally: Tally) -> ChangeState:
         return ChangeState.FAILING
     if tally.pending:
         return ChangeState.PENDING
-    return ChangeState.UNCONFIRMED if tally.too_old else ChangeState.APPLIED
+    return ChangeState.APPLIED

@@ -101,7 +101,7 @@ class ConfigDocument(Struct, frozen=True):
     read_error: str = ""
     uses_rollout: bool = False
     reverted_version: int = 0  # The failed version that this document rolls back.
-    # Where and how that version failed. Older hosts record this only in `reason`.
+    # Where and how that version failed. Some stored documents have this only in `reason`.
     failure: str = ""
     failed_hook: str = ""
     restore_id: str = ""
@@ -122,7 +122,7 @@ class ConfigDocument(Struct, frozen=True):
 
     @property
     def spec_hash(self) -> str:
-        """The hash of the spec that the text names. An older host copies it without the spec."""
+        """The hash of the spec that the text names. A stored copy may lack the spec itself."""
         return read_spec_hash(self.text)
 
     def with_spec(self, spec: str) -> ConfigDocument:

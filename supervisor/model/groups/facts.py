@@ -3,19 +3,17 @@
     member/<id>/service/<service.group>   one service (see `encode_service_fact`)
     member/<id>/host                      the host
 
-The host fact contains the host's template data, the number of its services, and the rollout
-settings that it supports but older versions of Stead ignore.
+The host fact contains the host's template data, the number of its services, and its version.
 
 - Only configuration values that the package exports are published.
 - A fact can describe only its author, because the member ID and group are taken from its key.
 - Types and limits are validated, and an invalid fact produces a descriptive error.
-- The fact of an inactive member is wrapped in a table, so that older versions skip it. They would
-  wait for that member in rollouts. A separate key would let the member vanish between two records.
+- The fact of an inactive member is wrapped in a table. A separate key would let the member vanish
+  between two records.
 - Unknown fields are ignored, because a newer version may add fields.
 
-The keys of a fact are shared with older versions of Stead, so some keep older names. For example,
-"because" is a reason, "trouble" is a failure and "knows" lists the supported features. census.py
-describes each value.
+The keys of a fact are part of the ring's protocol. For example, "because" is a reason, "trouble" is
+a failure and "knows" lists the supported features. census.py describes each value.
 """
 
 from __future__ import annotations
@@ -25,11 +23,9 @@ from dataclasses import fields, replace
 from ipaddress import ip_address
 from typing import Any, Final
 
-import msgspec
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, InputError
 from steadlib.fields import Fields, shallow_dict
 from steadlib.limits import (
@@ -37,7 +33,6 @@ from steadlib.limits import (
     FACT_REASON_MAX,
     RING_FACT_MAX,
     RING_FACTS,
-    ROLLOUT_LEGACY_MEMBERS_MAX,
 )
 from steadlib.wire import decode, encode
 from supervisor.base.text import shorten_line, to_serializable
@@ -56,66 +51,28 @@ from supervisor.model.groups.census import (
 from supervisor.model.groups.exposure import Exposure
 from supervisor.model.groups.web_table import WebTable
 from supervisor.model.spec.spec import ServiceGroup
-from supervisor.model.spec.update_policy import NEWER_SETTINGS, Policy
+from supervisor.model.spec.update_policy import Policy
 
 STATE_NAME_MAX: Final = 32  # The maximum length of a state name. Newer versions may add states.
 SERVICE_FACT_PREFIX: Final = "service/"  # The prefix of a service fact's name.
 INACTIVE_KEY: Final = "inactive"
 HOST_FACT_NAME: Final = "host"  # The name of the host fact.
-# In `HostVersion.supported_features`, this token means that the host keeps group histories and can
-# perform restores.
-RESTORES_FEATURE: Final = "restores"
 # The key prefix of a dummy member, used to check whether a fact's full key would be valid.
 SAMPLE_MEMBER_PREFIX: Final = fact_prefix(bytes(16))
 DURATION_MAX_S: Final = 10_000_000.0  # About four months.
-# This feature token means that the host can read the format of packed_rollout.py.
-# Other versions of Stead look for it, so never change it.
-LARGE_ROLLOUTS_FEATURE: Final = "large rollouts"
-# This feature token means that the host confirms revocations and fetches keys after an expulsion.
-INTEGRITY_FEATURE: Final = "integrity"
-LOCK_FEATURE: Final = "lock"  # The host can enforce the ring lock.
-# The host respects the restriction of a certificate to certain hosts.
-CERTIFICATE_HOSTS_FEATURE: Final = "certificate hosts"
-LOCKED_SNAPSHOTS_FEATURE: Final = "snapshot 2"  # The host reads that format.
+# A host with Stead 0.5.0 takes a member that lacks one of these tokens for an outdated one.
 SUPPORTED_FEATURES: Final = (
-    *NEWER_SETTINGS,
-    LARGE_ROLLOUTS_FEATURE,
-    RESTORES_FEATURE,
-    INTEGRITY_FEATURE,
-    LOCK_FEATURE,
-    CERTIFICATE_HOSTS_FEATURE,
-    LOCKED_SNAPSHOTS_FEATURE,
+    *("alarms", "traffic_check", "error_counter", "large rollouts", "restores", "integrity"),
+    *("lock", "certificate hosts", "snapshot 2"),
 )
 TIMESTAMP_MAX: Final = 1 << 36  # A Unix time in the year 4147.
 
 
 class HostVersion(Struct, frozen=True):
-    """The version of a host's supervisor.
-
-    `supported_features` holds the entries of SUPPORTED_FEATURES that the host supports. `build` is
-    described in steadlib/about.py and is empty for older versions, which do not report it.
-    """
+    """The version of a host's supervisor. steadlib/about.py describes `build`."""
 
     version: str
-    supported_features: frozenset[str] = msgspec.field(name="knows")
     build: str = ""
-
-    def describe_ignored_options(self, policy: Policy) -> str:
-        """Describe the policy options that the host ignores, or return "" if none."""
-        ignored = policy.list_ignored_options(self.supported_features)
-        return f"runs Stead {self.version}, which ignores {ignored}" if ignored else ""
-
-    def explain_size_limit(self, member_count: int) -> str:
-        """Return why the host cannot join a rollout of this size, or "" if it can."""
-        if (
-            member_count <= ROLLOUT_LEGACY_MEMBERS_MAX
-            or LARGE_ROLLOUTS_FEATURE in self.supported_features
-        ):
-            return ""
-        return (
-            f"runs Stead {self.version}, which does not support rollouts with more than "
-            f"{ROLLOUT_LEGACY_MEMBERS_MAX} members"
-        )
 
 
 # Maps the key of a fact to its source member and its encoded body.
@@ -369,14 +326,9 @@ def parse_failure(value: object, subject: str) -> ServiceFailure | None:
     if "trouble" not in fact.table:
         return None
     failure = fact.subtable("trouble")
-    reason = failure.text("because", "", most=FACT_REASON_MAX)
-    if "oom" in failure:
-        out_of_memory = failure.table["oom"] is True
-    else:
-        out_of_memory = legacy_text.is_out_of_memory(reason)
     return ServiceFailure(
-        reason=reason,
-        out_of_memory=out_of_memory,
+        reason=failure.text("because", "", most=FACT_REASON_MAX),
+        out_of_memory=failure.table.get("oom") is True,
         since=failure.integer("since", maximum=TIMESTAMP_MAX),
         last_change=failure.text("changed", "", most=FACT_REASON_MAX),
         changed_at=failure.integer("changed_at", 0, maximum=TIMESTAMP_MAX),
@@ -448,15 +400,8 @@ def has_no_other_services(record: Record | None, count: int) -> bool:
 def read_version(record: Record) -> HostVersion:
     """Return the version in a host fact, or raise FormatError or LimitError."""
     fact = Fields(decode(record.body or b"", thing=record.key, limit=RING_FACT_MAX), record.key)
-    listed_features = fact.table.get("knows", [])
-    features = (
-        frozenset(map(str, listed_features))
-        if isinstance(listed_features, list)
-        else frozenset[str]()
-    )
     return HostVersion(
         fact.text("version", "", most=FACT_NAME_MAX),
-        features,
         fact.text("build", "", most=FACT_NAME_MAX),
     )
 

@@ -4,7 +4,7 @@ For each file, a report has the revision and the reason why the `file-updated` h
 reason means that the member is using the file. A report on a later revision also acknowledges the
 earlier ones.
 
-Only running members report, and older versions of Stead do not.
+Only running members report.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def to_wire(reports: Mapping[str, FileReport]) -> dict[str, list[int | str]]:
 def from_wire(value: object) -> dict[str, FileReport] | None:
     """Parse the reports, skipping unreadable entries.
 
-    Return None if there are no reports, as with older versions of Stead.
+    Return None if there are no reports.
     """
     if not isinstance(value, dict):
         return None
@@ -52,13 +52,8 @@ def from_wire(value: object) -> dict[str, FileReport] | None:
 
 
 def is_used(members: Iterable[GroupMember], name: str, revision: int) -> bool:
-    """Return whether any serving member uses this revision of a file.
-
-    A member whose version of Stead is too old to send reports is assumed to use it.
-    """
+    """Return whether any serving member uses this revision of a file."""
     serving = [member for member in members if member.serving]
-    if any(member.file_reports_by_name is None for member in serving):
-        return True
     return bool(tally_file_reports(serving, name, revision).rendered)
 
 
@@ -87,8 +82,6 @@ def tally_file_reports(
     def read_report(member: GroupMember) -> MemberReport:
         is_awaited = member.sys.member_id in awaited_ids
         if member.file_reports_by_name is None:
-            if member.serving and member.turn is None:
-                return MemberOutcome.TOO_OLD, ""
             return MemberOutcome.PENDING if is_awaited else MemberOutcome.DEFERRED, ""
         report = member.file_reports_by_name.get(name)
         if report is None or report.revision < revision:

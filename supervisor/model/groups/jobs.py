@@ -48,7 +48,7 @@ class JobReport(Struct, frozen=True, kw_only=True):
     schedule: str
     failure: ServiceFailure | None = None
     process: str = ""
-    last_result: str = ""  # This is empty if the job has not run, or if its host is too old.
+    last_result: str = ""  # This is empty if the job has not run.
     last_run_at: int = 0  # The Unix time at which that run ended.
     is_running: bool = False  # This is published only if the members take turns to run the job.
 
@@ -56,8 +56,7 @@ class JobReport(Struct, frozen=True, kw_only=True):
 def write(jobs: Iterable[JobReport]) -> bytes:
     """Encode the jobs fact.
 
-    Jobs that are additional processes go into a separate list, because older versions of Stead
-    would mistake such a job for the whole service.
+    Jobs that are additional processes go into a separate list.
     """
     failed_first = sorted(jobs, key=lambda job: (job.failure is None, str(job.group), job.process))
     rows = [_build_row(job) for job in failed_first]

@@ -1,4 +1,4 @@
-"""The compressed encoding for rollouts with more than ROLLOUT_LEGACY_MEMBERS_MAX members.
+"""The compressed encoding for rollouts with more than ROLLOUT_UNPACKED_MEMBERS_MAX members.
 
     {id, attempt, packed: zlib of {…the other fields, ids, seats, names, epochs, steps, reasons}}
 
@@ -9,8 +9,6 @@ skipped. The four lists use the same order.
 - The document must always fit, or the rollout could not be closed. If it does not compress enough,
   all but the first few reasons are dropped, and then the names. A prefix of the member's ID
   replaces a dropped name.
-- An older version finds no `mode` field. It reports that it is too old, and neither follows nor
-  overwrites the document.
 
 cluster/rollout/core/document.py defines and validates the fields.
 """

@@ -71,7 +71,7 @@ def is_spreading(census: Census, location: str, stamp: float) -> bool:
 def tally_secret_reports(members: Iterable[GroupMember], location: str, stamp: float) -> Tally:
     def read_report(member: GroupMember) -> MemberReport:
         if member.secret_reports is None:
-            return MemberOutcome.TOO_OLD, ""
+            return MemberOutcome.PENDING, ""
         report = get_report(member, location)
         if report is not None and report.stamp == stamp:
             return OUTCOMES[report.outcome], report.failure_reason

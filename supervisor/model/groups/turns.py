@@ -338,7 +338,7 @@ def _describe_restart(member: GroupMember) -> str:
     step = _get_step(member)
     if step is TurnStep.FAILED:
         return "has not recovered from its restart"
-    # The state covers restarts by the operator, reboots and older versions of Stead.
+    # The state covers restarts by the operator, and reboots.
     is_starting_or_stopping = member.state in TRANSITIONAL_STATES and member.failure is None
     if step is TurnStep.ACTIVE or is_starting_or_stopping:
         return "is restarting"

@@ -52,8 +52,7 @@ CLOCK_SETTLE_S: Final = 600.0
 CLOCK_JUMP_MAX_S: Final = 2 * JOB_EVERY_MAX_S
 # The interval between checks of whether the leader has claimed a due run.
 LEADER_POLL_S: Final = 1.0
-# After this time, the leader is assumed to have started a run even without a claim. Older versions
-# do not write claims.
+# After this time, the leader is assumed to have started a run even without a claim.
 LEADER_GRACE_S: Final = 60.0
 LARGE_ARGUMENTS_HINT: Final = "write the values to a file and pass the file name"
 TIME_MAX: Final = 253_402_300_799.0  # The last second of the year 9999. Later times are invalid.

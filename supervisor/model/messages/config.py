@@ -10,7 +10,6 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, field
 
-from steadlib.compat import legacy_text
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Revision
 from supervisor.model.messages.config_view import KeyChange
@@ -93,7 +92,7 @@ class ConfigForm(Struct, kw_only=True):
 class SecretRecipients(Struct, kw_only=True):
     """The hosts for which the client must encrypt a secret."""
 
-    group: str = ""  # Older supervisors omit this field and accept only full group names.
+    group: str = ""
     readers: list[str]  # Public keys in hexadecimal.
     hosts: list[str]  # Human-readable descriptions of the readers.
     revision: int  # The revision of the secret's record.
@@ -103,11 +102,9 @@ class StoredSecret(Struct):
     key: str
     hosts: list[str]  # Human-readable descriptions of the hosts that can read the secret.
     by: str  # The user who stored the secret.
-    members: list[str] | UnsetType = UNSET  # The readers' member IDs.
+    members: list[str] = []  # The readers' member IDs.
 
     def is_readable_by(self, member_id: str) -> bool:
-        if self.members is UNSET:  # Older supervisors send only `hosts`.
-            return legacy_text.mentions_member(self.hosts, member_id)
         return member_id in self.members
 
 

@@ -12,7 +12,6 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from steadlib.compat import legacy_text
 from supervisor.base.control.messages import Duration, GroupRequest, OperatorRole, Request, Revision
 from supervisor.base.control.progress import TrafficSummary
 
@@ -109,13 +108,6 @@ class RolloutStatus(Struct, kw_only=True):
     from_release: str | None = None
     desired_release: str | None = None
     is_manual_rollback: bool | None = None  # Whether the operator reverted a finished rollout.
-
-    def __post_init__(self) -> None:
-        # Older supervisors send only the descriptions, so derive the last three fields from them.
-        if self.rollout_id and self.is_manual_rollback is None:
-            self.from_release = legacy_text.parse_target_release(self.from_ or "")
-            self.desired_release = legacy_text.parse_target_release(self.desired or "")
-            self.is_manual_rollback = legacy_text.is_manual_rollback(self.reason)
 
 
 class RolloutSummary(Struct, kw_only=True):

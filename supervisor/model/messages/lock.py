@@ -47,10 +47,10 @@ class GetLock(Request[LockStatus], tag="ring operators"):
 
 
 class DraftLock(Request[LockDraft], tag="ring lock draft"):
-    """Prepare a list, and publish nothing. Older clients do not say which one is `wanted`."""
+    """Prepare a list, and publish nothing."""
 
     required_role = OperatorRole.ADMINISTER
-    wanted: OperatorList | None = None
+    wanted: OperatorList
 
 
 class ApplyLock(Request[LockStatus], tag="ring lock"):

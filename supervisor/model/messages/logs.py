@@ -8,7 +8,7 @@ from supervisor.base.control.messages import OperatorRole, Request
 
 
 class LogQuery(Struct, kw_only=True, frozen=True):
-    """A selection of log lines. Old supervisors require all fields, so defaults are sent too."""
+    """A selection of log lines. Its defaults are sent too."""
 
     hook: str | None = None  # None selects the output of the service itself.
     every: bool = False  # Select all streams.

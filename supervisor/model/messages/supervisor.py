@@ -17,8 +17,8 @@ class SupervisorStatus(Struct, kw_only=True):
     holder_pid: int
     holder_version: str
     containment: str  # How the holder groups a service's processes, such as "cgroup v2".
-    uses_cgroups: bool | None = None  # None if the holder is too old to report it.
-    supports_isolation: bool = False  # Older supervisors ignore the options for isolation.
+    uses_cgroups: bool | None = None
+    supports_isolation: bool = False  # A client with Stead 0.5.0 looks for this.
     user: str  # A description of the users as which services run.
     services: int
     ready: int  # The number of services that are ready.

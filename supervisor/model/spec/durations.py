@@ -5,7 +5,7 @@ supervisor ignores a spec file unless `health_check_interval` is a table of `sec
 `shutdown_timeout` is a whole number of seconds.
 
 A fractional timeout is rounded up, and the exact value is stored in `shutdown_timeout_exact`.
-Habitat and older versions of Stead ignore that key and may change the rounded value, so the exact
+Habitat ignores that key and may change the rounded value, so the exact
 value is used only while the two agree.
 
 Both fields also accept a plain number of seconds, as written by users and older versions.

@@ -82,7 +82,7 @@ class BindingMode(StrEnum):
     RELAXED = "relaxed"  # Start without waiting for the binds.
 
 
-# Older versions reject these keys in the [update] table, but ignore them at the top level.
+# A spec file has these keys at its top level, and not in the [update] table.
 TOP_LEVEL_POLICY_KEYS = ("traffic_check", "error_counter")
 
 

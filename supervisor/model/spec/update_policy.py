@@ -7,7 +7,7 @@ arrive from other hosts in the ring.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -18,7 +18,7 @@ from msgspec import Struct
 from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError, InputError
 from steadlib.fields import Fields
-from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
+from steadlib.limits import ROLLOUT_ALARM_TEXT_MAX, ROLLOUT_ALARMS_MAX, ROLLOUT_UNPACKED_MEMBERS_MAX
 from steadlib.schedules.schedule import read_duration
 from steadlib.schedules.time_zone import find_time_zone
 from supervisor.model.spec.error_counter import ErrorCounter
@@ -61,11 +61,11 @@ class Amount(Struct, frozen=True):
         text = str(value) if type(value) in (int, str) else ""
         number = text.removesuffix("%")
         percent = text.endswith("%")
-        maximum = 100 if percent else ROLLOUT_LEGACY_MEMBERS_MAX
+        maximum = 100 if percent else ROLLOUT_UNPACKED_MEMBERS_MAX
         is_short_number = number.isascii() and number.isdecimal() and len(number) <= 3
         if not is_short_number or not 1 <= int(number) <= maximum:
             suggestion = (
-                f"use a value such as 2 or 25%; for more than {ROLLOUT_LEGACY_MEMBERS_MAX} "
+                f"use a value such as 2 or 25%; for more than {ROLLOUT_UNPACKED_MEMBERS_MAX} "
                 "members, use a percentage"
             )
             raise FormatError(
@@ -198,7 +198,7 @@ COUNT: Final = ValueType(
     f"integer from 0 to {ROLLOUT_CANARY_MAX}", _read_with(_parse_count), metavar="N"
 )
 AMOUNT: Final = ValueType(
-    f"integer from 1 to {ROLLOUT_LEGACY_MEMBERS_MAX}, or a percentage",
+    f"integer from 1 to {ROLLOUT_UNPACKED_MEMBERS_MAX}, or a percentage",
     _read_with(Amount.parse),
     str,
     "N|N%",
@@ -254,7 +254,6 @@ class Policy:
         "CloudWatch alarm to watch. While it is in ALARM, updates are delayed; if it fires during "
         "a rollout, the rollout is rolled back"
     )
-    # Older versions ignore this setting, which only makes them slower.
     count_warm_up: bool = Setting("count_warm_up", FLAG, False, LIVE, ROLLING).with_help(
         "Count the warm-up toward --min-healthy-time"
     )
@@ -297,25 +296,6 @@ class Policy:
             raise FormatError(subject, "the update policy is not a table")
         return read({key: item for key, item in value.items() if key in POLICY_KEYS}, subject)
 
-    def list_ignored_options(self, supported: Collection[str]) -> str:
-        """Return the options that a host would ignore, or "" if there are none.
-
-        `supported` lists the newer settings that the host supports.
-        """
-        return ", ".join(
-            option
-            for key, option in NEWER_SETTINGS.items()
-            if key in self.to_table() and key not in supported
-        )
-
-    def format_options_to_clear_checks(self) -> str:
-        """Return the options that turn off the settings that older versions ignore."""
-        return " ".join(
-            f"{option} off" if key == "traffic_check" else f"{option} ''"
-            for key, option in NEWER_SETTINGS.items()
-            if key in self.to_table()
-        )
-
     def describe(self) -> str:
         """Return a one-line, human-readable summary."""
         period = format_duration(self.min_healthy_s)
@@ -348,12 +328,6 @@ class Policy:
 
 DEFAULT_POLICY: Final = Policy()
 POLICY_SETTINGS: Final = collect_settings(Policy)
-# Settings that older versions ignore. Each host publishes which of them it supports.
-NEWER_SETTINGS: Final = {
-    "alarms": "--alarm",
-    "traffic_check": "--traffic-check",
-    "error_counter": "--error-counter",
-}
 POLICY_BY_KEY: Final = {setting.key: setting for setting in POLICY_SETTINGS.values()}
 POLICY_KEYS: Final = frozenset(POLICY_BY_KEY)
 

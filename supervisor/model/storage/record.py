@@ -39,7 +39,7 @@ from supervisor.base.text import shorten_line
 from supervisor.model.groups.config import ConfigId, parse_hash
 from supervisor.model.lifecycle.last_good import NO_GOOD_STATES, GoodState, GoodStates
 from supervisor.model.lifecycle.release_choice import ChannelHead, ReleaseChoice
-from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE, RenderInputs
+from supervisor.model.template_rendering.core.inputs import RenderInputs
 
 PREVIOUS_SUFFIX, BROKEN_SUFFIX = ".previous", ".broken"
 RENDERED_SUFFIX: Final = ".rendered"
@@ -86,9 +86,6 @@ class RunRecord:
     post_run: str = ""
     # The digests of the files that the process was started or reconfigured with, by path.
     applied: Mapping[str, str] = field(default_factory=dict)
-    # After an upgrade, Stead may render a file differently from the same values. For each such
-    # file, `applied` holds the new digest and `former` holds the one from before the upgrade.
-    former: Mapping[str, str] = field(default_factory=dict)
     by: str = ""  # The version of Stead that rendered the files, or "" if it did not record itself.
     # Digests of the files' inputs, recorded by a supervisor that was being replaced.
     inputs: Mapping[str, str] = field(default_factory=dict)
@@ -120,11 +117,7 @@ class RunRecord:
             "by": self.by or None,
             "revision_hash": self.revision_hash or None,
             "revision": self.revision,
-            # Early releases of Stead restart a service if the files they render differ from the key
-            # "applied". To allow a downgrade, that key keeps the digests from before the upgrade,
-            # and "renewed" holds the current ones.
-            "applied": {**self.applied, **self.former},
-            "renewed": {path: self.applied[path] for path in self.former} or None,
+            "applied": dict(self.applied),
             "inputs": dict(self.inputs) or None,
             "bound_leaders": dict(self.bound_leaders) or None,
             "basis": None if self.basis is None else self.basis.to_table(),
@@ -145,10 +138,8 @@ class RunRecord:
             was_healthy=table.get("was_healthy") is True,
             serving=table.get("serving") is True,
             post_run=str(table.get("post_run", "")),
-            applied=applied | renewed,
-            former={path: applied[path] for path in renewed if path in applied},
-            # The first release of Stead wrote neither key.
-            by=str(table.get("by", "" if "term" in table else FIRST_STEAD_RELEASE)),
+            applied=applied | renewed,  # Up to 0.5.0, the current digests may be in "renewed".
+            by=str(table.get("by", "")),
             inputs=inputs,
             bound_leaders=bound_leaders,
             basis=RenderInputs.parse(table.get("basis")),

@@ -113,34 +113,11 @@ class RecordStore:
         durable = has_unwritten_changes or not VOLATILE_FIELDS.issuperset(changes)
         if changes.get("choice") is not None:
             changes["lost"] = ""  # Choosing a release clears the error about a lost record.
-        if "applied" in changes:  # The digests of the process's rendered files.
-            changes = {"former": self._select_valid_former_digests(changes["applied"]), **changes}
         if change := _describe_change(self.current, changes):
             changes |= {"changed": change, "changed_at": clock.wall()}
         record = self.current.with_changes(changes)
         if record is not self.current or self.write_error:
             self._write(record, durable=durable)
-
-    def _select_valid_former_digests(self, new_digests: Mapping[str, str]) -> dict[str, str]:
-        """Return the digests from an older version of Stead for the files that are unchanged."""
-        run = self.current.run
-        unchanged = {
-            path for path, digest in run.applied.items() if new_digests.get(path) == digest
-        }
-        return {path: digest for path, digest in run.former.items() if path in unchanged}
-
-    def record_rerendered_digests(self, rendered: Mapping[str, str]) -> None:
-        """Record new digests for files that this version of Stead renders differently.
-
-        The digests from the version that started the process are kept in `former`.
-        """
-        before = self.current.run
-        old_digests = {
-            path: digest
-            for path, digest in before.applied.items()
-            if rendered.get(path, digest) != digest
-        }
-        self.save(applied=rendered, former={**old_digests, **before.former})
 
     def save_later(self, **changes: Any) -> None:
         """Change fields now, and write them with the next change or after a short delay."""

@@ -96,8 +96,8 @@ def public_exports(prepared: PackageWithSchema, exports: Mapping[str, object]) -
 def redact_exports(member: GroupMember, prepared: PackageWithSchema | None) -> dict[str, object]:
     """Return a member's exports with all non-public values redacted.
 
-    Older versions of Stead do not publish which exports are public. For those members, `prepared`,
-    this host's release of the same service, is used to decide.
+    If the member's fact does not say which exports are public, `prepared`, this host's release of
+    the same service, is used to decide.
     """
     if member.public_exports is not None:
         public = member.public_exports

@@ -22,7 +22,6 @@ from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from hart.runtime.restart_files import RUN_FILES
 from hart.template.engine import Template, compile_template
-from hart.template.habitat import without_originals
 from hart.template.joined_lines import JOINED_LINES_WARNING, find_joined_line
 from steadlib.errors import LimitError, SteadError, TemplateError
 from steadlib.files import is_absent, translate_os_errors
@@ -97,21 +96,17 @@ class Templates(Struct, frozen=True):
         return rendered | {"run": run}
 
 
-def load_templates(
-    package: Path, *, config_from: Path | None, strict: bool, translated: bool = False
-) -> Templates:
+def load_templates(package: Path, *, config_from: Path | None, strict: bool) -> Templates:
     """Read and compile the templates in a package's `hooks/` and `config/`.
 
-    If `config_from` is given, read them from that plan directory instead, for development. If
-    `translated` is true, keep the builder's translations for Habitat instead of restoring the
-    original syntax.
+    If `config_from` is given, read them from that plan directory instead, for development.
     """
     source = config_from or package
 
     def compile_file(file: Path, *, hook: bool = False) -> Template:
         text = _read(file, hook=hook)
         return compile_template(
-            without_originals(text) if translated else text,
+            text,
             name=str(file),
             strict=strict,
             hook=hook,

@@ -10,12 +10,10 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, TrustError
 from supervisor.base import clock
 from supervisor.base.control.messages import Request
-from supervisor.gossip.records.digest import hash16
 from supervisor.model.lock.operator_list import OperatorList
 from supervisor.model.lock.operators_file import resolve_open_groups
 from supervisor.model.messages.lock import ApplyLock, DraftLock, LockDraft, LockStatus
 from supervisor.ring.lock.client import sign_list
-from supervisor.ring.lock.core.list_documents import SEPARATOR_PAGE
 
 ATTEMPTS: Final = 3  # The ring may change while the operator enters a passphrase.
 
@@ -57,11 +55,6 @@ def _describe_effects(draft: LockDraft, successor: OperatorList, wanted: Operato
     if successor.is_locked:
         inherited = (group for group in successor.open_groups if group not in wanted.open_groups)
         effects += [f"keep {group} open to any host" for group in inherited]
-        if hash16(SEPARATOR_PAGE) not in successor.pages:
-            effects.append(
-                "revoke no tokens, and may drop the permits of hosts that are down, because this "
-                "host runs an older version of Stead"
-            )
     return effects
 
 

@@ -254,12 +254,6 @@ def _parse_error_response(response: HTTPResponse, address: GatewayAddress) -> St
         error_class: type[SteadError] = UnavailableError
     else:
         error_class = DeniedError if response.status in (401, 403) else SteadError
-    if response.status in (404, 405):  # The gateway runs an older version that lacks this endpoint.
-        return UnavailableError(
-            address.url,
-            "does not accept remote commands; it may be running an older version of Stead",
-            next="run stead sup upgrade on that host",
-        )
     return error_class(
         str(problem["title"]), str(problem.get("detail")), next=str(problem.get("next") or "")
     )

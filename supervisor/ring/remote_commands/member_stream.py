@@ -161,8 +161,8 @@ async def _connect(member: RingMember, get_keyring: GetKeyring) -> MemberStream:
         else:
             return stream
     except (OSError, EOFError, TimeoutError) as error:
-        if isinstance(error, EOFError):  # Older versions of Stead close this kind of stream.
-            cause = "does not accept remote commands; it may be running an older version of Stead"
+        if isinstance(error, EOFError):
+            cause = "has closed the connection without accepting the command"
         else:
             error_number = getattr(error, "errno", None)
             reason = os.strerror(error_number).lower() if error_number else "no response"

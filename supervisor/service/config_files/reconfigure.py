@@ -23,13 +23,6 @@ from functools import partial
 from typing import TYPE_CHECKING, assert_never
 
 from steadlib.errors import SteadError
-from supervisor.compat.other_version import (
-    digest_inputs,
-    find_added_legacy_hooks,
-    find_differing_files,
-    get_stead_version,
-    is_caused_by_upgrade,
-)
 from supervisor.model.groups.census import Census, TurnStep
 from supervisor.model.lifecycle.events import UP_STATES, Event, ServiceEvent
 from supervisor.model.spec.spec import ServiceGroup, Strategy, Topology
@@ -43,6 +36,12 @@ from supervisor.model.template_rendering.core.timing import (
     has_new_leader,
     restore_bound_leader,
     restore_leader,
+)
+from supervisor.model.template_rendering.other_version import (
+    digest_inputs,
+    find_differing_files,
+    get_stead_version,
+    is_caused_by_upgrade,
 )
 from supervisor.model.template_rendering.release import PreparedRelease, Rendering
 from supervisor.service.config_files.lost_servers import has_lost_servers
@@ -398,7 +397,6 @@ class Reconfiguration(ServicePart):
         if record.run.by == get_stead_version():  # `by` is the version that rendered the files.
             return
         changed = find_differing_files(record.run.applied, rendering.digests)
-        changed += find_added_legacy_hooks(record.run.applied, rendering.digests)
         # Templates from `config_from` can change at any time.
         if changed and not service.spec.config_from:
             inputs = digest_inputs(

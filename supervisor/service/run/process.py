@@ -97,8 +97,8 @@ def build_start_request(
     `log` is the name of the log. Extra keyword arguments become fields of the request.
     """
     view, steps = prepared.view, None
-    if isinstance(view, PrivateView) and host.holder.supports_views:
-        # This saves the start of a Python interpreter, which an older holder needs as a wrapper.
+    if isinstance(view, PrivateView):
+        # This saves the start of a Python interpreter as a wrapper.
         steps = view.list_steps() or None
         view = None
     elif isinstance(view, ImageView):

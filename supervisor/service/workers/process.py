@@ -14,7 +14,6 @@ from dataclasses import replace
 
 from hart.installed.tree import InstalledPackage
 from steadlib.errors import ServiceError
-from supervisor.compat.other_version import get_stead_version
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.lifecycle.events import BACKOFF_STATES, UP_STATES, Event, ServiceState
 from supervisor.model.lifecycle.order import NotYetError
@@ -25,6 +24,7 @@ from supervisor.model.lifecycle.processes import (
     select_process_files,
 )
 from supervisor.model.spec.spec import DesiredState, ServiceSpec, Strategy
+from supervisor.model.template_rendering.other_version import get_stead_version
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     Rendering,
@@ -126,7 +126,7 @@ class ExtraProcess(Service):
 
     def update_file_digests(self, before: Mapping[str, str], after: Mapping[str, str]) -> None:
         if dict(self.records.current.run.applied) == select_process_files(self.process, before):
-            self.records.record_rerendered_digests(select_process_files(self.process, after))
+            self.records.save(applied=select_process_files(self.process, after))
 
     @property
     def is_defined_in_release(self) -> bool:

@@ -192,12 +192,7 @@ class Overlap(ServicePart):
     @property
     def can_start_alongside(self) -> bool:
         """Whether a new instance can start alongside the current one."""
-        return (
-            self._can_keep_current
-            and self._may_overlap
-            and self._service.host.holder.supports_promotion
-            and self._can_share_port
-        )
+        return self._can_keep_current and self._may_overlap and self._can_share_port
 
     @property
     def can_run_hooks_alongside(self) -> bool:
@@ -231,17 +226,14 @@ class Overlap(ServicePart):
 
     @property
     def _can_share_port(self) -> bool:
-        """Whether two instances can share a port.
-
-        Instances that open the port themselves can share it only with the holder's support.
-        """
-        prepared, holder = self._service.run.prepared, self._service.host.holder
+        """Whether two instances can share a port."""
+        prepared = self._service.run.prepared
         choice = self._service.records.current.choice
         is_retry = choice is not None and choice.release == self._silent_release
         return (
             prepared is None
             or not prepared.opens_own_ports
-            or (holder.supports_shared_ports and self._is_port_shareable and not is_retry)
+            or (self._is_port_shareable and not is_retry)
         )
 
     async def can_update_without_downtime(self) -> bool:
@@ -250,9 +242,7 @@ class Overlap(ServicePart):
         Only the current instance matters, because an update waits for any older instance to exit.
         """
         service = self._service
-        is_supported = (
-            self._may_overlap and service.host.holder.supports_promotion and self._can_share_port
-        )
+        is_supported = self._may_overlap and self._can_share_port
         # The update may be a retry of the silent release.
         if not is_supported or self._silent_release or await self.describe_memory_shortage():
             return False

@@ -42,36 +42,7 @@ def test_suggestion_covers_only_the_unmet_promotion_requirements(
         assert "--junit" in suggestion
 
 
-@pytest.mark.parametrize(
-    ("status", "detail", "code"),
-    [
-        (
-            409,
-            "it has 1 of 2 approvals (ann): another account must promote it, too",
-            ErrorCode.NEEDS_APPROVALS,
-        ),
-        (409, "it has no passing tests in its evidence", ErrorCode.NEEDS_TESTS),
-        (
-            409,
-            "it has 1 of 2 approvals (ann); has no passing tests in its evidence",
-            ErrorCode.NEEDS_APPROVALS_AND_TESTS,
-        ),
-        (422, "acme/web/1/20260101000000: runs on web1", ErrorCode.RELEASE_RUNNING),
-        (422, "upload: line 1 is not 'HART-1'", ErrorCode.UNSUPPORTED_PACKAGE_FORMAT),
-        (404, "/v1/depot/origins/acme/approvals: does not exist", ErrorCode.UNKNOWN_ROUTE),
-        (404, "origin acme: does not exist", None),
-    ],
-)
-def test_text_is_read_only_if_the_depot_sends_no_code(
-    status: int, detail: str, code: ErrorCode | None
-) -> None:
-    """Old depots send only text."""
-    assert read_error_code(status, {"detail": detail}) == code
-    # Any code, even one that the client does not use, stops it from parsing the text.
-    assert read_error_code(status, {"detail": detail, "error_code": "failed"}) is None
-
-
 @pytest.mark.parametrize("code", [ErrorCode.CHANNEL_STATE_EXPIRED, "from_the_future", 7, [], None])
 def test_unknown_and_client_side_error_codes_are_ignored(code: object) -> None:
     """A server must not be able to fake the result of a local check."""
-    assert read_error_code(409, {"error_code": code}) is None
+    assert read_error_code({"error_code": code}) is None

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from depot.client import artifacts
 from depot.client.api import Depot
-from depot.client.artifacts import KEY_PRECHECK_MIN_SIZE
-from depot.client.install import obtain, open_artifact
+from depot.client.artifacts import KEY_PRECHECK_MIN_SIZE, open_artifact
+from depot.client.install import obtain
 from depot.client.release_choice import (
     ReleaseSource,
     choose_release,

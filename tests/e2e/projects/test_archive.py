@@ -14,6 +14,7 @@ import pytest
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop, run_sql
 from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
@@ -116,9 +117,9 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     assert {loss["copy"] for loss in status["data_at_risk"]} == {copy_host}
 
 
-def test_upgrade_adds_copy_host_without_restarting_database(ann, lab):
+def test_upgrade_keeps_copy_host_without_restarting_database(ann, lab):
     first, second = lab.boot(2)
-    old = OldLaptop(lab, build_released("89ebd8b4"), ann.home)
+    old = OldLaptop(lab, build_released(PREVIOUS), ann.home)
     create_with_default_schedule(old)
     old.stead("up", *format_host_options([first, second]), "--database=postgresql")
     old.commit()

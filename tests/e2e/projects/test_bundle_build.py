@@ -19,9 +19,8 @@ from hart.target import Target, host_target
 from stead.bundle import archive, own_python, tools
 from tests.support import release_builds
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop
+from tests.support.lab.laptop import Laptop
 from tests.support.paths import PROJECT
-from tests.support.released.releases import STEAD, extract_release, write_python_wrapper
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
 
@@ -71,16 +70,8 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
 
     ann.commit()
 
-    # Adding a domain requires the reverse proxy, which an older Stead cannot build.
+    # Adding a domain requires the reverse proxy.
     bob = remove_prebuilt_release(ann.clone("bob"))
-    older_stead = (
-        write_python_wrapper(extract_release("89ebd8b4", tmp_path), tmp_path / "python"),
-        *STEAD,
-    )
-    refusal = bob.stead(
-        "up", "--domain=greeter.test", "--yes", program=older_stead, code=Exit.SERVICE_FAILED
-    )
-    assert "upgrade Stead on this machine" in refusal
     bob.stead("up", "--domain=greeter.test", "--yes")
     assert list_built_parts(bob) == {"web-server"}
     page = lab.get(first, "greeter.test")

@@ -21,6 +21,7 @@ from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, deploy_greeter, 
 from tests.support.lab.lab import ROUTER, Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.status import read_services
+from tests.support.released.releases import PREVIOUS
 from tests.support.supervisor.real_supervisor import install_package
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
@@ -36,7 +37,7 @@ stead sup status --wait 60
 
 @pytest.fixture
 def earlier_release() -> Path:
-    return release_builds.build_released("89ebd8b4")
+    return release_builds.build_released(PREVIOUS)
 
 
 def test_stead_and_reverse_proxy_are_upgraded_without_downtime(

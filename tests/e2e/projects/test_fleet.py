@@ -40,6 +40,7 @@ from tests.support.paths import PROJECT
 from tests.support.plans.packages import build_plan
 from tests.support.plans.three_tier import build_variant
 from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
 from tests.support.tutorials import parse_shell_blocks
 from tests.support.waiting import until
 
@@ -262,7 +263,7 @@ def test_a_locked_fleet_is_operated_from_a_terminal_and_replaces_its_depot(lab, 
 @pytest.mark.cold
 def test_applying_a_file_upgrades_a_host_without_restarting_its_service(lab, ann, tmp_path):
     (host,) = lab.boot(1)
-    old = OldLaptop(lab, build_released("9d43c1ec"), tmp_path / "old").create("greeter")
+    old = OldLaptop(lab, build_released(PREVIOUS), tmp_path / "old").create("greeter")
     old.run("up", f"--host={host}", "--yes")
 
     def query(command):
@@ -271,7 +272,7 @@ def test_applying_a_file_upgrades_a_host_without_restarting_its_service(lab, ann
     build, pid = query("sup status")["build"], query("svc status greeter")[0]["pid"]
     ann.folder.mkdir()
     text = f'fleet.name = "{query("ring status")["ring"]}"\nhosts."{host}" = []'
-    text += "\nfleet.isolate = false"  # The host's service runs without isolation.
+    text += "\nfleet.isolate = false"
     (ann.folder / "fleet.toml").write_text(text)
     assert ann.json("apply", "fleet.toml", "--dry-run", code=Exit.PROBLEM_FOUND)["steps"]
     ann.run("apply", "fleet.toml", code=Exit.CONFLICT)

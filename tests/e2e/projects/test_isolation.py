@@ -116,7 +116,7 @@ def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
         assert run_as(lab, host, service, "id -un") == [f"hab-{service}"]
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     ann.commit("stead.toml", "isolate = true\n", "\n")
-    # The old release must refuse to deploy an isolated project.
+    # The hosts refuse the old release, which would undo the isolation.
     old.stead("up", "--yes", code=Exit.CONFLICT)
 
     # The backup from before the conversion restores, and its files are writable.

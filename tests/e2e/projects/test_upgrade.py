@@ -20,11 +20,17 @@ import pytest
 from builder.plan.runtime_series import DEFAULT_SERIES
 from tests.support.lab.databases import MARIADB, REDIS, create_stateful_project
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop
-from tests.support.lab.old_release import OldLaptop, read_data, read_processes, run_sql
+from tests.support.lab.laptop import Exit, Laptop
+from tests.support.lab.old_release import (
+    OldLaptop,
+    read_data,
+    read_processes,
+    run_sql,
+    upgrade_to_previous,
+)
 from tests.support.release_builds import build_released
 from tests.support.released.recordings import RECORDINGS
-from tests.support.released.releases import RECORDINGS_DIR
+from tests.support.released.releases import PREVIOUS, RECORDINGS_DIR, TOO_OLD
 from tests.support.released.stored import extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
@@ -44,21 +50,18 @@ def deploy_and_roll_back(laptop: Laptop, host: str) -> None:
     )
     program = clone.folder / "server.pl"
     program.write_text(program.read_text().replace('"one"', '"two"'))
-    is_old = isinstance(laptop, OldLaptop)
-    # The old release recognizes progress by its wording, so it shows none from a newer host.
-    assert ("rolling out" if is_old else ": updating") in clone.stead("up")
+    assert ": updating" in clone.stead("up")
     assert laptop.lab.get(host, DOMAIN) == before.replace("one", "two")
     clone.stead("rollback")
     assert laptop.lab.get(host, DOMAIN) == before
-    assert clone.json("status")["rollout"].startswith(
-        "taken back by" if is_old else "rolled back by"
-    )
+    assert clone.json("status")["rollout"].startswith("rolled back by")
     clone.stead("logs", "--lines=1")
 
 
 def test_an_upgrade_restarts_nothing_and_old_backups_restore(
-    ann: Laptop, lab: Lab, old_release: Path, release: Path
+    ann: Laptop, lab: Lab, release: Path
 ) -> None:
+    old_release = build_released(PREVIOUS)
     (host,) = lab.boot(1)
     lab.point_dns(DOMAIN, host)
     old_laptop = OldLaptop(lab, old_release, ann.home).create("greeter", 'healthy-for = "1s"\n')
@@ -80,7 +83,6 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann.stead("status")
     ann.stead("set", "MOOD=cheerful")
     assert lab.get(host, DOMAIN) == "one cheerful"
-    ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     with pytest.MonkeyPatch.context() as patch:
         # Offer only the old release, so that the host is not upgraded yet.
         patch.setitem(ann.env, "STEAD_RELEASE", str(old_release))
@@ -98,7 +100,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("host", "add", host, "--yes")  # This upgrades the host without a build.
         assert read_processes(lab, host) == processes
-        ann.stead("up", "--yes")  # This builds again, because old build keys are not trusted.
+        ann.stead("up", "--yes")
     assert lab.run(host, "cat /hab/projects/.release").stdout == (release / "RELEASE").read_text()
     assert read_processes(lab, host)["greeter-postgresql"] == processes["greeter-postgresql"]
     assert set(responses) == {"one cheerful"}
@@ -107,8 +109,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     )
     ann.stead("status")
 
-    # A colleague has not upgraded yet, and has a release that does not know `isolate`.
-    ann.commit("stead.toml", "isolate = false\n", "")
+    # A colleague has not upgraded yet.
     old_laptop.stead("set", "MOOD=calm")
     assert lab.get(host, DOMAIN) == "one calm"
     deploy_and_roll_back(old_laptop, host)
@@ -117,6 +118,19 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     # The old backup restores the secret, the file and the row.
     ann.stead("restore", old_backup["id"], "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
+    assert lab.get(host, DOMAIN) == "one fine"
+
+
+def test_a_host_that_is_too_old_is_refused_and_keeps_serving(ann: Laptop, lab: Lab) -> None:
+    (host,) = lab.boot(1)
+    lab.point_dns(DOMAIN, host)
+    old_laptop = OldLaptop(lab, build_released(TOO_OLD), ann.home).create("greeter")
+    old_laptop.stead("up", f"--host={host}", f"--domain={DOMAIN}")
+    ann.folder = old_laptop.folder
+    installed = lab.run(host, "cat /hab/projects/.release").stdout
+    for command in (("up", "--yes"), ("set", "MOOD=calm")):
+        assert "through 0.5.0" in ann.stead(*command, code=Exit.CONFLICT)
+    assert lab.run(host, "cat /hab/projects/.release").stdout == installed
     assert lab.get(host, DOMAIN) == "one fine"
 
 
@@ -190,6 +204,7 @@ def test_a_database_from_debian_keeps_its_version_until_the_user_upgrades_it(
     run_sql(old_laptop, host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     query = "SHOW server_version; SELECT item FROM orders"
     before = run_sql(old_laptop, host, query)
+    upgrade_to_previous(old_laptop, "host", "add", host)
     ann.folder = old_laptop.folder
     for command in ("up --refresh --yes", "down --yes", "up --yes"):
         ann.stead(*command.split())

@@ -1,11 +1,11 @@
-"""An upgrade from the last release with open ports restarts no application and closes no port."""
+"""An upgrade of hosts that were set up with open ports restarts no application and closes none."""
 
 import json
 
 import pytest
 
 from tests.support.lab.laptop import Exit, format_host_options
-from tests.support.lab.old_release import OldLaptop
+from tests.support.lab.old_release import OldLaptop, upgrade_to_previous
 from tests.support.lab.port_scan import list_responding_ports
 from tests.support.release_builds import build_released
 
@@ -68,6 +68,7 @@ def test_an_upgraded_fleet_keeps_its_processes_and_its_open_ports(lab, ann, old_
     (archive,) = ann.folder.glob("results/*.hart")
     old_laptop.run("pkg", "upload", str(archive), "--channel=stable", root)
     old_laptop.run("apply", "fleet.toml", "--yes")
+    upgrade_to_previous(old_laptop, "apply", "fleet.toml")
     builds, pids, ports = read_builds(lab, hosts), read_pids(lab, hosts), scan(lab, hosts)
     assert ports[first] >= {DEPOT_PORT, APPLICATION_PORT}
 
@@ -91,6 +92,7 @@ def test_an_upgraded_project_keeps_its_processes_and_its_open_ports(lab, ann, ol
         "up", *format_host_options(hosts), f"--domain={DOMAIN}", "--database=postgresql", "--yes"
     )
     old_laptop.commit()
+    upgrade_to_previous(old_laptop, "host", "add", hosts[0])
     builds, pids, ports = read_builds(lab, hosts), read_pids(lab, hosts), scan(lab, hosts)
     assert pids[hosts[0], "greeter-postgresql"]
 

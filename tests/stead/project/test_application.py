@@ -11,8 +11,6 @@ from typing import Any, cast
 
 import pytest
 
-from stead.hosts.old_agent import OldAgent
-from stead.hosts.operations import Forward
 from stead.project import desired_state
 from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
@@ -150,27 +148,6 @@ def test_oversized_configuration_is_rejected_before_sending() -> None:
             hosts, hosts.data_host, PROJECT.group, {"text": "x" * CONTROL_FRAME_MAX}, wait=False
         )
     assert host.commands == []
-
-
-@pytest.mark.parametrize(
-    ("is_old", "expected"), [(True, "failed\n  | crash"), (False, "failed; last lines: crash")]
-)
-def test_log_excerpt_is_parsed_out_of_error_message_only_for_old_hosts(
-    monkeypatch: pytest.MonkeyPatch, is_old: bool, expected: str
-) -> None:
-    def fail(*_: object, **__: object) -> None:
-        raise ServiceError("shop", "failed; last lines: crash")
-
-    host, call = (
-        RecordingHost(KeyboardInterrupt(), has_served=True),
-        OldAgent(fail, print, print).call if is_old else fail,
-    )
-    monkeypatch.setattr(host, "call", lambda request: request.texts)
-    monkeypatch.setattr(application, "find_failed_host", lambda *_: host)
-    monkeypatch.setattr(application, "read_failure_log", lambda *_: ["crash"])
-    with pytest.raises(ServiceError) as raised, application.explain_failure(make_hosts(host)):
-        call(Forward("start", {}))
-    assert raised.value.data["cause"] == expected
 
 
 def test_log_excerpt_ends_with_the_cause_of_a_crash_under_npm() -> None:

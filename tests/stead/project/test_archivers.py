@@ -16,9 +16,7 @@ from supervisor.features.projects.record import Record
 
 
 def make_host(name, reply):
-    return SimpleNamespace(
-        id=name, label=name, supports_archiver=True, services={}, call=lambda _: reply
-    )
+    return SimpleNamespace(id=name, label=name, services={}, call=lambda _: reply)
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from typing import get_type_hints
 import pytest
 
 from stead.hosts.connection import Agent
-from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, RunCommand, WriteFile
+from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, WriteFile
 from stead.hosts.protocol import Operation
 from stead.project import cli
 from stead.project.agent.main import MODULES, load_handlers
-from steadlib.errors import FormatError, NotFoundError
+from steadlib.errors import FormatError, NotFoundError, StorageError
 
 # This script imports modules in a simulated macOS. It removes the Linux-only APIs, and blocks the
 # modules that supervise, build or call the C library.
@@ -63,8 +63,8 @@ def test_agent_transfers_files_and_keeps_running_after_errors(tmp_path) -> None:
     agent, content, received = Agent(None), bytes(range(256)) * 5000, list[bytes]()
     try:
         agent.call(WriteFile(str(tmp_path / "a/file")), source=[content])
-        with pytest.raises(NotFoundError, match="core/none"):
-            agent.call(RunCommand(["pkg", "path", "core/none", f"--root={tmp_path}", "--json"]))
+        with pytest.raises(StorageError):
+            agent.call(ReadFile(str(tmp_path / "a")))  # The path is a directory.
         with pytest.raises(FormatError, match="path"):
             agent.call(ReadFile(7))  # The path has the wrong type.
         agent.call(ReadFile(str(tmp_path / "a/file")), sink=received.append)

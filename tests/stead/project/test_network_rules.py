@@ -52,11 +52,10 @@ def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
         str(n): TunnelStatus(
             "key",
             routes=routes,
-            has_fallbacks=True,
             addresses=(f"100.64.0.{n}", f"8.1.0.{n}", "172.17.0.1", f"10.10.0.{n}"),
         )
         for n in (1, 2)
-    } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",), has_fallbacks=True)}
+    } | {"elsewhere": TunnelStatus("key", addresses=("192.168.0.4",))}
     hosts = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses).hosts
     assert not any(host.endpoint for host in hosts.values())
     assert hosts["1"].fallbacks == ("10.10.0.1", "8.1.0.1", "100.64.0.1")
@@ -111,22 +110,12 @@ def test_a_project_that_leaves_keeps_the_hosts_of_other_projects_connected() -> 
     assert network_rules.without_peers(blog, "blog", ["b", "c"]) == NetworkConfig(range=blog.range)
 
 
-def test_configuration_omits_fields_unknown_to_older_release():
-    older = TunnelStatus("key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",))
-    newer = replace(older, addresses=("10.1.0.2",), has_fallbacks=True)
-    config = network_rules.with_peers(EMPTY_CONFIG, "shop", {"older": older, "newer": newer})
-    changes, _ = network_rules.diff_configs(EMPTY_CONFIG, config)
-    keys = {key for host in changes["hosts"].values() for key in host}
-    assert keys == {"address", "public-key", "endpoint"}
-
-
-def test_fallbacks_are_unset_when_an_older_tunnel_joins():
-    first = TunnelStatus(
-        "key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",), has_fallbacks=True
-    )
+def test_fallbacks_are_unset_when_a_host_has_none_left():
+    first = TunnelStatus("key", routes=("10.1.0.0/16",), addresses=("10.1.0.1",))
     statuses = {"a": first, "b": replace(first, addresses=("10.1.0.2",))}
     before = network_rules.with_peers(EMPTY_CONFIG, "shop", statuses)
     before = network_rules.with_users(before, "shop", statuses, groups=())
-    after = network_rules.with_peers(before, "shop", statuses | {"older": TunnelStatus("key")})
+    hosts = {key: replace(host, fallbacks=()) for key, host in before.hosts.items()}
+    after = replace(before, hosts=hosts)
     _, removed = network_rules.diff_configs(before, after)
     assert removed == ["hosts.a.fallbacks", "hosts.b.fallbacks"]

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
-from stead.hosts.protocol import ABILITIES, SNAPSHOTS, Response
+from stead.hosts.protocol import ABILITIES, Response
 from stead.project import snapshot, up
 from stead.project.agent import main
 from stead.project.agent_protocol import operations
@@ -29,17 +29,12 @@ ROUND_TRIPS_MAX = 25
 SSH_COMMANDS = 3  # Real hosts also need a login, an inspection and the start of the agent.
 
 
-@pytest.mark.parametrize("has_snapshots", [True, False])
-def test_snapshots_keep_redeployment_within_round_trip_limit(ring, has_snapshots):
-    abilities = [name for name in ABILITIES if has_snapshots or name != SNAPSHOTS]
-    agents = [FakeAgent(host, abilities) for host in ring.hosts]
+def test_snapshots_keep_redeployment_within_round_trip_limit(ring):
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
     deploy(agents, FIRST)
     requests = deploy(agents, SECOND)
     round_trips = SSH_COMMANDS + len(requests)
-    if has_snapshots:
-        assert round_trips <= ROUND_TRIPS_MAX, " ".join(requests)
-    else:
-        assert round_trips > ROUND_TRIPS_MAX, " ".join(requests)
+    assert round_trips <= ROUND_TRIPS_MAX, " ".join(requests)
     # The cache must not change the number of writes.
     assert requests.count(ROLLOUT) == 1
     assert requests.count("save_record") == 3

@@ -45,7 +45,8 @@ def pages(monkeypatch):
 
 def check_site(address="127.0.0.1", settings="", domains=DOMAINS):
     """Run the check against a host at `address`, and return "KIND RESULT" for each finding."""
-    host = Mock(label="web1", supports_project_health=False)
+    host = Mock(label="web1")
+    host.send.return_value.firewall = None
     host.ssh.find_direct_address.return_value = address
     hosts = SimpleNamespace(
         project=parse_project(settings), configured=[host], get_recorded_login=lambda _: "web1"

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.lab.old_release import OldLaptop, run_sql
+from tests.support.lab.old_release import OldLaptop, run_sql, upgrade_to_previous
 
 DATABASE_SETTING = 'database = "postgresql"\n'
 # This script tries each ADDRESS:PORT argument, and prints those that accept a connection.
@@ -48,7 +48,7 @@ def list_listeners(lab: Lab, host: str) -> dict[str, str]:
 def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str]) -> OldLaptop:
     """Deploy a project with an old Stead release, and add a secret, a file and a database row.
 
-    Afterwards, `laptop` uses the same project directory as the returned laptop.
+    Afterwards, the hosts run the previous release, and both laptops use one project directory.
     """
     laptop.lab.point_dns(DOMAIN, *hosts)
     settings = FAST_ROLLOUT + ("separate-data = true\n" if hosts[1:] else "")
@@ -67,5 +67,6 @@ def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str])
         hosts[0],
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders VALUES (1, 'tea')",
     )
+    upgrade_to_previous(old_laptop, "host", "add", hosts[0])
     laptop.folder = old_laptop.folder
     return old_laptop

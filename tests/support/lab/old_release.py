@@ -8,6 +8,8 @@ from pathlib import Path
 from tests.support.lab.installer import install
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
+from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
 
 
 class OldLaptop(Laptop):
@@ -15,9 +17,17 @@ class OldLaptop(Laptop):
 
     def __init__(self, lab: Lab, release: Path, home: Path) -> None:
         super().__init__(lab, release, home)
-        installation = install(release, release / "install.sh", home / "old")
+        directory = home / f"old-{release.name}"
+        installation = install(release, release / "install.sh", directory)
         assert installation.returncode == 0, installation.stderr
-        self._program = [str(home / "old/bin/stead")]
+        self._program = [str(directory / "bin/stead")]
+
+
+def upgrade_to_previous(old: OldLaptop, *command: str) -> None:
+    """Upgrade the hosts of a release that is too old, with a command of the previous release."""
+    previous = OldLaptop(old.lab, build_released(PREVIOUS), old.home)
+    previous.folder = old.folder
+    previous.run(*command, "--yes")
 
 
 def run_sql(laptop: Laptop, host: str, statements: str) -> list[str]:

@@ -72,7 +72,7 @@ class FakeRing:
 class FakeHost(Host):
     """A host whose services are ready at once. `links` replaces the results of its probes."""
 
-    snapshots, supports_snapshots = Snapshots(), False
+    snapshots = Snapshots()
     _ssh = None
 
     def __init__(self, ring: FakeRing, number: int) -> None:

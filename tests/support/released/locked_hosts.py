@@ -16,7 +16,7 @@ from tests.support.released.releases import STEAD, extract_release, write_python
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 from tests.support.waiting import until
 
-CURRENT, PREVIOUS = "present", "89ebd8b4"
+CURRENT = "present"
 
 
 class Installations(dict):

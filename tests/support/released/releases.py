@@ -1,7 +1,7 @@
 """Extract and run earlier releases of Stead for compatibility tests.
 
-A release is identified by its commit or tag. Every supported release has a file
-`tests/released/surface-RELEASE.jsonl`.
+A release is identified by its commit or tag. The data of all RELEASES must stay readable, but only
+PREVIOUS must work together with the current code.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ from tests.support.build_cache import build_once
 from tests.support.paths import PROJECT
 
 RECORDINGS_DIR = PROJECT / "tests/released"
-RELEASES = sorted(path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("surface-*.jsonl"))
-FIRST = "79fb560"  # This release supports neither Stead's package format nor rollout alarms.
+RELEASES = sorted(path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("stored-*.toml"))
+PREVIOUS = "5c25f994"  # Stead 0.5.0.
+TOO_OLD = "251fe427"  # Stead 0.4.0.
+FIRST = "79fb560"
 NEEDS_PIDFD = (FIRST, "6e80becf")
 PIDFD_SITE = Path(__file__).with_name("pidfd_site.py")
 STEAD = ("-P", "-c", "import stead; stead.main()")  # -P ignores the current directory.
@@ -105,9 +107,3 @@ def build_release(release: str, work: Path, destination: Path, env: dict[str, st
         check=False,
     )
     assert result.returncode == 0, result.stderr
-
-
-@pytest.fixture
-def first_release(tmp_path: Path) -> Path:
-    """Return the source directory of the first release."""
-    return extract_release(FIRST, tmp_path)

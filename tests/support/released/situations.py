@@ -24,19 +24,10 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
     lines: tuple[str, ...] = ()
 
 
-class AllowedChange(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Today's result of a situation, which replaces the recorded one of some releases."""
-
-    exception: str
-    releases: tuple[str, ...]
-    result: Result
-
-
 class Situation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     run: str
     given: str = ""
     then: str = ""
-    changed: AllowedChange | None = None
 
 
 class Chapter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -49,16 +40,12 @@ class Chapter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    exceptions: dict[str, str]
     chapters: dict[str, Chapter]
 
 
 Record = dict[str, dict[str, Result]]  # The results by chapter and situation.
 
 TABLE = msgspec.toml.decode((RECORDINGS_DIR / "situations.toml").read_bytes(), type=Table)
-RECORDED_RELEASES = sorted(
-    path.stem.partition("-")[2] for path in RECORDINGS_DIR.glob("behavior-*.json")
-)
 
 
 def get_record_path(release: str) -> Path:
@@ -71,17 +58,6 @@ def read_record(release: str) -> Record:
 
 def write_record(release: str, record: Record) -> None:
     get_record_path(release).write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
-
-
-def allow_changes(
-    recorded: Mapping[str, Result], chapter: Chapter, release: str
-) -> dict[str, Result]:
-    """Return the results that today's code must have where a release has recorded these."""
-    return dict(recorded) | {
-        name: situation.changed.result
-        for name, situation in chapter.situations.items()
-        if situation.changed and release in situation.changed.releases
-    }
 
 
 def find_changes(

@@ -1,8 +1,7 @@
 """List Stead's public interface, and find incompatible changes since a release.
 
 The interface, or surface, consists of the commands and their options, the depot's routes, and the
-Python API. New names and optional parameters are compatible changes. Old module paths must remain
-importable, except those in REMOVED_MODULES.
+Python API. New names and optional parameters are compatible changes.
 
 `python -m tests.support.released.surface` prints the JSON lines to store for a new release.
 """
@@ -13,7 +12,6 @@ import enum
 import importlib
 import inspect
 import json
-import pkgutil
 import re
 import sys
 from collections.abc import Iterator
@@ -21,20 +19,6 @@ from typing import Any
 
 from tests.support.paths import PROJECT
 
-# The manual names none of these, so nothing forwards them.
-REMOVED_MODULES = frozenset(
-    {
-        "stead.project.visitor",
-        "supervisor.features.fleet.checker",
-        "supervisor.features.fleet.core.diagnosis",
-        "supervisor.features.fleet.core.group_status",
-        "supervisor.features.fleet.core.observations",
-        "supervisor.features.fleet.depot_checks",
-        "supervisor.features.fleet.host_checks",
-    }
-)
-
-PACKAGES = ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
 MANUAL = PROJECT / "docs/reference/compatibility.md"
 Row = dict[str, Any]
 
@@ -93,19 +77,9 @@ def list_routes() -> Iterator[Row]:
 
 
 def list_python_api() -> Iterator[Row]:
-    stable = stable_modules()
-    yield {"kind": "module", "name": "stead"}
-    for package in PACKAGES:
-        root = importlib.import_module(package)
-        for name in sorted(
-            [
-                package,
-                *(module.name for module in pkgutil.walk_packages(root.__path__, f"{package}.")),
-            ]
-        ):
-            if not name.endswith("__main__"):
-                yield {"kind": "module", "name": name}
-                yield from list_public_names(name) if name in stable else ()
+    for name in sorted(stable_modules()):
+        yield {"kind": "module", "name": name}
+        yield from list_public_names(name)
 
 
 def list_public_names(module: str) -> Iterator[Row]:
@@ -157,8 +131,6 @@ def find_breaking_changes(released: list[Row], current: list[Row]) -> list[str]:
     current_by_name = {(row["kind"], row["name"]): row for row in current}
     problems = []
     for old in released:
-        if old["kind"] == "module" and old["name"] in REMOVED_MODULES:
-            continue
         new = current_by_name.get((old["kind"], old["name"])) or find_moved_name(old)
         if reason := "is gone" if new is None else describe_incompatibility(old, new):
             problems.append(f"{old['kind']} {old['name']} {reason}")

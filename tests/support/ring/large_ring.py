@@ -12,6 +12,7 @@ from random import Random
 
 from hart.ident import Ident
 from steadlib.limits import GIB, MIB
+from steadlib.version import VERSION
 from supervisor.base import clock
 from supervisor.features.metrics.core.rows import HOST, RING
 from supervisor.features.metrics.core.spans import SPANS
@@ -51,7 +52,7 @@ def add_fake_members(host: FakeHost, count: int, services: int, group_max: int =
         member = host.ring.members.admit(key.id, announcement, MemberHealth.ALIVE, now)
         assert member is not None
         sys = Sys(
-            version="0.1.0",
+            version=VERSION,
             member_id=key.id.hex(),
             ip=announcement.host,
             hostname=name,

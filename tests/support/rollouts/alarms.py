@@ -16,7 +16,6 @@ from supervisor.cluster.rollout.core.alarms import RolloutAlarmReading
 from supervisor.cluster.rollout.core.document import Rollout
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.model.cloud import Clouds
-from supervisor.model.groups.facts import HostVersion
 from tests.support.rollouts.decision_inputs import IDS, NEW, ROLLOUT
 
 GROUP = ROLLOUT.group
@@ -41,7 +40,6 @@ class FakeAlarmHost:
     def __init__(self, reader: bytes = IDS[0], me: bytes = IDS[0]) -> None:
         self.rollout: Rollout | None = WITH_ALARMS
         self.calls = 0
-        self.versions: dict[bytes, HostVersion] = {}
         self.get_response: Callable[[], dict[str, Any]] = lambda: ALARM_RESPONSE
         members = [
             SimpleNamespace(sys=SimpleNamespace(member_id=member_id.hex()))
@@ -61,7 +59,6 @@ class FakeAlarmHost:
         rollouts: Any = SimpleNamespace(
             get_rollout=lambda _: self.rollout,
             get_active_target=lambda _: NEW,
-            get_supervisor_version=self.versions.get,
             polling_member=lambda candidates: candidates[0].sys.member_id,
         )
         self.reader = AlarmReader(host, rollouts)

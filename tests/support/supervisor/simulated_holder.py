@@ -46,7 +46,6 @@ class SimulatedHolder:
     """A replacement for HolderClient and for `hook_runner.run`."""
 
     identity = f"{BOOT_ID} 1 1"
-    supports_promotion = supports_shared_ports = supports_views = True
 
     def __init__(self, pids: Iterator[int] = PIDS) -> None:
         self._pids = pids

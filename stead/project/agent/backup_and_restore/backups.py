@@ -58,7 +58,7 @@ def set_backup_login(request: operations.SetBackupLogin) -> str:
 
 
 def get_backup_status(request: operations.GetBackupStatus) -> BackupStatus:
-    """Return the stored state, with the fields that old clients reject in a separate place."""
+    """Return the stored state, which the reply divides among three fields."""
     extra = asdict(open_data_set(request.service).read_state())
     state = {name: extra.pop(name) for name in ("place", "since", "saved", "tested", "problem")}
     notes = extra.pop("notes")

@@ -132,11 +132,7 @@ def contains_edit(document: ConfigDocument | None, edit: ConfigEdit) -> bool:
 
 
 def convert_types(edit: ConfigEdit, document: ConfigDocument) -> ConfigDocument:
-    """Convert the submitted values to the types that the schema or the defaults have.
-
-    This must happen before they are stored, because members that run an earlier version of Stead do
-    not convert values.
-    """
+    """Convert the submitted values to the types that the schema or the defaults have."""
     if edit.schema is None and not edit.is_from_command_line:
         return document
     table = converted = document.parse_table(edit.group)

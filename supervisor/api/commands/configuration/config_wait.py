@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec import structs
 
-from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode
 from supervisor.api.commands import update_view
 from supervisor.api.commands.configuration.config_change import ConfigEdit, contains_edit
@@ -170,10 +169,7 @@ def observe_config(host: Host, group: ServiceGroup, version: int) -> ChangeOutco
     state, reason = judge_tally(tally), str(tally)
     hint = f"to see which hosts use this version: stead config history {group}"
     if (rollback := find_rollback(host, group, version)) is not None:
-        if rollback.failure:
-            failure, hook = rollback.failure, rollback.failed_hook
-        else:  # Older hosts describe the failure only in the document's reason.
-            failure, hook = legacy_text.parse_config_failure(rollback.reason, version)
+        failure, hook = rollback.failure or rollback.reason, rollback.failed_hook
         state, reason = (
             ChangeState.ROLLED_BACK,
             f"{failure}; rolled back as version {rollback.version}",

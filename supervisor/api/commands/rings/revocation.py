@@ -10,7 +10,6 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
-from supervisor.compat.older_members import is_older_member
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -48,16 +47,15 @@ async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]
         return list_unconfirmed_members(host.records, host.ring.members)
 
     def list_pending() -> list[MemberId]:
-        alive = (member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE)
-        return [member for member in alive if not is_older_member(host.records, member)]
+        return [member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE]
 
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
     if names:
         say(
             progress.warning(
-                f"{summarize_names(names)} did not confirm the revocation, because of an outage or "
-                "an older version of Stead; it takes effect there once the ring reaches them"
+                f"{summarize_names(names)} did not confirm the revocation; "
+                "it takes effect there once the ring reaches them"
             )
         )
     return names

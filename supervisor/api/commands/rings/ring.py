@@ -29,6 +29,7 @@ from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import Address, MemberHealth, MemberId
 from supervisor.gossip.record_types import departed_key
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
+from supervisor.model.groups.member_versions import iter_version_errors
 from supervisor.model.messages.ring import (
     DepartRing,
     DiscoveryReport,
@@ -72,12 +73,14 @@ def to_wall_time(monotonic_time: float) -> float:
 async def status(host: Host, request: GetRingStatus, _: ProgressCallback) -> RingStatus:
     warnings = [*ring_warnings(host.ring.members.live_count, host.records.facts_size)]
     warnings += [
-        warning
-        for members in host.census.groups.values()
-        for warning in group_warnings(members, host.rollouts.get_supervisor_version)
+        warning for members in host.census.groups.values() for warning in group_warnings(members)
     ]
     reply = ring_status(host.ring, clock.now(), to_wall_time)
     reply.limits = [LimitWarning(*warning) for warning in warnings]
+    reply.limits += [
+        LimitWarning(str(error), "changes that involve it are refused", error.next)
+        for error in iter_version_errors(host.records, host.ring.members.list_live_members())
+    ]
     return reply
 
 

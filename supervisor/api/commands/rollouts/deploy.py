@@ -22,7 +22,6 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from hart.ident import Ident
-from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError, ErrorCode, FormatError, NotFoundError, ServiceError
 from steadlib.limits import ROLLOUT_MEMBERS_SHOWN
 from supervisor.api.commands.configuration.config import format_author, resolve_policy
@@ -54,7 +53,13 @@ from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout import freeze
 from supervisor.cluster.rollout.core import status
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
-from supervisor.cluster.rollout.core.document import ROLLBACK_MODES, Mode, Result, Rollout
+from supervisor.cluster.rollout.core.document import (
+    DEFAULT_REASON,
+    ROLLBACK_MODES,
+    Mode,
+    Result,
+    Rollout,
+)
 from supervisor.cluster.rollout.core.handover import abort_without_members, hand_over
 from supervisor.cluster.rollout.core.proposal import find_last_good_state
 from supervisor.cluster.rollout.core.target import RolloutTarget
@@ -194,7 +199,7 @@ async def start(host: Host, request: StartRollout, say: ProgressCallback) -> Rol
     refuse_at_once(host, group)
     release = await resolve_release(host, group, request, say)
     policy = resolve_policy(host, group, request.policy) if request.policy is not None else None
-    host.proposer.check_members_can_roll_out(group, policy)
+    host.proposer.check_members_can_roll_out(group)
     has_config = request.config is not None or request.body is not None
     if has_config:
         if not host.proposer.uses_rolling_strategy(group):
@@ -242,7 +247,7 @@ async def propose_rollout(
         group,
         target,
         by=format_author(host, request),
-        why=redact_reason(host, request.why) or legacy_text.DEFAULT_ROLLOUT_REASON,
+        why=redact_reason(host, request.why) or DEFAULT_REASON,
         policy=policy,
         head=release if requests_channel_head(request) else None,
         despite=request.despite,

@@ -112,7 +112,7 @@ async def status(host: Host, request: GetStatus, say: ProgressCallback) -> list[
         row.can_overlap = (
             service is not None and await service.overlap.can_update_without_downtime()
         )
-        row.can_count_warm_up = True  # Earlier versions lack this key and reject --count-warm-up.
+        row.can_count_warm_up = True  # A client with Stead 0.5.0 looks for this.
     return rows
 
 
@@ -210,7 +210,7 @@ def warn_about_size(host: Host, spec: ServiceSpec, release: Ident, say: Progress
     )
     members = list_members_with_self(host.census, new_member)
     for warning in (
-        *group_warnings(members, host.rollouts.get_supervisor_version),
+        *group_warnings(members),
         *ring_warnings(host.ring.members.live_count, host.records.facts_size),
     ):
         say(progress.warning(str(warning)))

@@ -70,9 +70,6 @@ In both directions:
 - If no member of the roster is left, the group's other members continue the rollout (see
   handover.py).
 - In a fleet, a stopped service or a job takes no turn, but follows the desired state at once.
-
-The rollout is paused if a member runs an older Stead version that ignores one of the rollout's
-options or cannot read the document.
 """
 
 from __future__ import annotations
@@ -641,8 +638,6 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
     rollout = progress.rollout
     if rollout.mode is Mode.PAUSED:
         return f"paused: {rollout.command_reason}"
-    if progress.view.version_conflict_reason and not rollout.urgent:
-        return progress.view.version_conflict_reason
     if progress.exceeds_failure_budget:
         return f"{progress.describe_failure()}; auto-rollback is off"
     entry = progress.first_entry(progress.without(me.id, progress.where(is_unprepared)))

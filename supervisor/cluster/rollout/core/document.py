@@ -12,8 +12,7 @@ keep older words: "change" for a rollout, and "why" or "said" for a reason.
 - A failed release stays in `quarantine` until an operator clears it or its channel moves to another
   release.
 - A failed rollout keeps its target if the base has never been healthy. Its result is stored as
-  `rolled back` with the target as the base, so that older Stead versions compute the same desired
-  state.
+  `rolled back` with the target as the base.
 - A rollout that replaces an open one records that rollout's ID. If the new target still includes a
   change that failed in the replaced rollout, members count that failure against the new one too.
 - Once a fleet file has changed a group, all of its rollouts have a `mark` (see fleet_mark.py).
@@ -32,18 +31,17 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from hart.ident import Ident
-from steadlib.compat import legacy_text
 from steadlib.errors import FormatError, InputError
 from steadlib.limits import (
     GROUP_AUTHOR_MAX,
     RING_CONFIG_MAX,
     ROLLOUT_ID_MAX,
-    ROLLOUT_LEGACY_MEMBERS_MAX,
     ROLLOUT_QUARANTINE_MAX,
     ROLLOUT_REASON_MAX,
     ROLLOUT_REASONS_KEPT,
     ROLLOUT_ROSTER_MAX,
     ROLLOUT_SUPERSEDED_MAX,
+    ROLLOUT_UNPACKED_MEMBERS_MAX,
 )
 from steadlib.messages import to_plain
 from steadlib.wire import decode_map, encode
@@ -64,6 +62,9 @@ from supervisor.model.spec.update_policy import DEFAULT_POLICY, Policy
 
 HOST_NAME_MAX: Final = 48  # The maximum length of a host name in the document, in bytes.
 MEMBER_ID_BYTES: Final = 16
+# The reason of a rollout that was started without --message, and its stored form.
+DEFAULT_REASON: Final = "stead rollout start"
+STORED_DEFAULT_REASON: Final = "stead deploy start"
 # The maximum length in bytes of each reason after the first ROLLOUT_REASONS_KEPT reasons.
 SHORT_REASON_MAX: Final = 40
 # The member was skipped while unreachable. When it returns, it receives no traffic until it runs
@@ -316,13 +317,11 @@ class Rollout:
         encoded |= {
             "skipped": _encode_outcomes(self.skipped),
             "quarantine": quarantine_rows,
-            # Older versions do not know FAILED. `read` recovers it from "base_never_served".
+            # FAILED is not stored. `read` recovers it from "base_never_served".
             "result": str(Result.ROLLED_BACK if self.result is Result.FAILED else self.result),
             "outcomes": _encode_outcomes(self.outcomes),
             "by": one_line(self.author, GROUP_AUTHOR_MAX),
-            "why": one_line(
-                legacy_text.encode_rollout_reason(self.proposal_reason), ROLLOUT_REASON_MAX
-            ),
+            "why": one_line(_encode_reason(self.proposal_reason), ROLLOUT_REASON_MAX),
             "at": self.proposed_at,
             "ended": self.ended_at,
             "said": one_line(self.command_reason, ROLLOUT_REASON_MAX),
@@ -352,7 +351,7 @@ class Rollout:
         return self._serialize(encoded)
 
     def _serialize(self, encoded: dict[str, Any]) -> bytes:
-        serialize = encode if self.size <= ROLLOUT_LEGACY_MEMBERS_MAX else pack
+        serialize = encode if self.size <= ROLLOUT_UNPACKED_MEMBERS_MAX else pack
         left_out = self.left_out[:LEFT_OUT_MAX] if self.result is Result.DONE else ()
         if self.result is Result.DONE and (count := len(self.left_out) + self.unnamed_count):
             encoded["left_out_count"] = count
@@ -483,9 +482,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         left_out=left_out,
         unnamed_count=max(0, count - len(left_out)) if type(count) is int else 0,
         author=one_line(texts["by"], GROUP_AUTHOR_MAX),
-        proposal_reason=legacy_text.decode_rollout_reason(
-            one_line(texts["why"], ROLLOUT_REASON_MAX)
-        ),
+        proposal_reason=_decode_reason(one_line(texts["why"], ROLLOUT_REASON_MAX)),
         proposed_at=coerce_timestamp(fields.get("at")),
         ended_at=coerce_timestamp(fields.get("ended")),
         command_reason=one_line(texts["said"], ROLLOUT_REASON_MAX),
@@ -596,6 +593,18 @@ def _parse_outcomes(value: object, subject: str) -> tuple[RolloutOutcome, ...]:
     return tuple(outcomes)
 
 
+def is_default_reason(reason: str) -> bool:
+    return reason in (DEFAULT_REASON, STORED_DEFAULT_REASON, "stead deploy rollback")
+
+
+def _encode_reason(reason: str) -> str:
+    return STORED_DEFAULT_REASON if reason == DEFAULT_REASON else reason
+
+
+def _decode_reason(reason: str) -> str:
+    return DEFAULT_REASON if reason == STORED_DEFAULT_REASON else reason
+
+
 def _parse_quarantine(
     value: object, by_restore: object, by_command: object, subject: str
 ) -> tuple[QuarantinedRelease, ...]:
@@ -611,7 +620,7 @@ def _parse_quarantine(
         by_restore = [
             index
             for index, (_, reason, _) in enumerate(rows)
-            if legacy_text.is_replaced_by_restore(reason)
+            if reason == "a restore has replaced it"
         ]
     return tuple(
         QuarantinedRelease(

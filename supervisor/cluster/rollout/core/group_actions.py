@@ -27,13 +27,6 @@ def decide_for_group(
 ) -> RolloutDecision:
     """Return an action to take for the whole group, or else this member's own decision."""
     rollout = progress.rollout
-    # Any member may pause, because the first one may be running the older version.
-    is_advancing = rollout.mode is Mode.FORWARD and not rollout.urgent
-    if progress.view.version_conflict_reason and is_advancing and not progress.is_rolling_back:
-        hint = f"run stead sup upgrade on that host, then stead rollout resume {rollout.group}"
-        return RolloutDecision(
-            RolloutAction.PAUSE, f"{progress.view.version_conflict_reason}; next: {hint}"
-        )
     if not _acts_for_group(progress, me.id):
         return own_decision
     reading = progress.view.alarm_reading

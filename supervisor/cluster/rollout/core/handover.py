@@ -2,7 +2,7 @@
 
 A rollout belongs to its group, not to the hosts that were members when it was proposed. If those
 hosts are replaced, the group's current members become the roster of a new attempt. The rollout
-keeps its ID, target, base, policy and pause, so older Stead versions follow it like a retry.
+keeps its ID, target, base, policy and pause, like a retry.
 
 An open rollout with an empty roster is waiting for the group's next member.
 """

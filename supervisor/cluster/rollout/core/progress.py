@@ -54,8 +54,6 @@ class View:
     - `stopped_supervisors` holds the members that were stopped but have not left the ring.
     - `at_risk` holds the members whose hosts may be terminated soon.
     - `alarm_reading` is the latest reading of the rollout's alarms.
-    - `version_conflict_reason` describes a member whose older version ignores a rollout option or
-      cannot read the document.
     """
 
     reports: Mapping[MemberId, MemberReport] = field(default_factory=dict)
@@ -65,7 +63,6 @@ class View:
     stopped_supervisors: frozenset[MemberId] = frozenset()
     at_risk: frozenset[MemberId] = frozenset()
     alarm_reading: RolloutAlarmReading | None = None
-    version_conflict_reason: str = ""
     _indexes: dict[int, tuple[Rollout, PositionIndex]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )

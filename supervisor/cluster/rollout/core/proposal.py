@@ -31,6 +31,8 @@ from msgspec import Struct
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, NotFoundError
 from steadlib.limits import ROLLOUT_MEMBERS_MAX, ROLLOUT_ROSTER_MAX, ROLLOUT_SUPERSEDED_MAX
+from steadlib.version import is_too_old
+from steadlib.version_check import build_too_old_error
 from supervisor.cluster.rollout.core.document import (
     ROLLBACK_MODES,
     Mode,
@@ -44,8 +46,7 @@ from supervisor.cluster.rollout.core.progress import NO_MEMBER, RolloutProgress,
 from supervisor.cluster.rollout.core.steps import LocalState
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.model.groups.capacity import REMOVE_HOSTS_HINT, suggest_group_split, suggest_upgrade
-from supervisor.model.groups.facts import HostVersion
+from supervisor.model.groups.capacity import REMOVE_HOSTS_HINT, suggest_group_split
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import Policy
 
@@ -117,8 +118,7 @@ class RolloutCandidate(Struct, frozen=True, kw_only=True):
     membership_epoch: int = 0
     running_state: RolloutTarget = ANY_STATE
     is_rolling: bool = True  # Whether only rollouts change its release.
-    # None if the version is unknown or the same as the proposer's.
-    version: HostVersion | None = None
+    version: str = ""  # Its version of Stead, or empty if that is unknown.
 
 
 def generate_rollout_id(
@@ -222,7 +222,7 @@ def propose(
             "has no members known to this host",
             next=f"stead svc load ORIGIN/{group.service}",
         )
-    check_members_can_roll_out(group, policy, members)
+    check_members_can_roll_out(group, members)
     base = target if settled else choose_base(before, members)
     quarantine = _carry_over_quarantine(before, head)
     if not despite and target.release != base.release:
@@ -353,16 +353,21 @@ def refuse_to_cancel(current: Rollout, updated: Rollout) -> None:
         )
 
 
-class OlderMemberError(ConflictError):
-    """A member runs an older version that cannot read the rollout or ignores an option."""
+class MemberTooOldError(ConflictError):
+    """A member's version of Stead is too old. Unlike other conflicts, this one lasts."""
 
 
 def check_members_can_roll_out(
-    group: ServiceGroup, policy: Policy, candidates: Collection[RolloutCandidate]
+    group: ServiceGroup, candidates: Collection[RolloutCandidate]
 ) -> None:
-    """Raise LimitError or OlderMemberError if the members cannot perform the rollout."""
+    """Raise LimitError or MemberTooOldError if the members cannot perform the rollout."""
     refuse_oversized_group(group, candidates)
-    refuse_older_members(group, policy, candidates)
+    for member in candidates:
+        if member.health <= MemberHealth.SUSPECT and is_too_old(member.version):
+            error = build_too_old_error(f"host {member.name} of {group}", member.version)
+            raise MemberTooOldError(
+                error.thing, error.cause, next=error.next, error_code=error.error_code
+            )
 
 
 def refuse_oversized_group(
@@ -371,11 +376,7 @@ def refuse_oversized_group(
     *,
     reachable_max: int = ROLLOUT_MEMBERS_MAX,
 ) -> None:
-    """Raise LimitError if the group has too many members.
-
-    Raise OlderMemberError if it has too many for one member's version. Unreachable members are
-    checked too, because they may return.
-    """
+    """Raise LimitError if the group has too many members."""
     members = [member for member in candidates if member.health is not MemberHealth.DEPARTED]
     unreachable = sum(member.health is MemberHealth.DEAD for member in members)
     if len(members) - unreachable > reachable_max:
@@ -390,45 +391,6 @@ def refuse_oversized_group(
             f"at most {ROLLOUT_ROSTER_MAX:,}"
         )
         raise LimitError(f"group {group}", cause, next=REMOVE_HOSTS_HINT)
-    reasons = [
-        (member, member.version.explain_size_limit(len(members)))
-        for member in members
-        if member.version is not None
-    ]
-    outdated = [(member, reason) for member, reason in reasons if reason]
-    if outdated:
-        # Name the healthiest member, because a reachable host can be upgraded right away.
-        example, reason = min(outdated, key=lambda pair: pair[0].health)
-        cause = f"{example.name} {reason}"
-        if len(outdated) > 1:
-            cause += f"; {len(outdated) - 1:,} more members run a version that is too old"
-        raise OlderMemberError(
-            f"rollout of {group}",
-            cause,
-            next=suggest_upgrade(example.name, example.health),
-        )
-
-
-def refuse_older_members(
-    group: ServiceGroup, policy: Policy, candidates: Iterable[RolloutCandidate]
-) -> None:
-    """Raise OlderMemberError if a member's version would ignore part of the policy.
-
-    Unreachable members are checked too, because they may return.
-    """
-    for member in candidates:
-        if member.health is MemberHealth.DEPARTED or member.version is None:
-            continue
-        ignored_options = member.version.describe_ignored_options(policy)
-        if ignored_options:
-            raise OlderMemberError(
-                f"rollout of {group}",
-                f"{member.name} {ignored_options}",
-                next=(
-                    f"run stead sup upgrade on {member.name}, or roll out without the checks: "
-                    f"stead rollout start {group} {policy.format_options_to_clear_checks()}"
-                ),
-            )
 
 
 def build_undo_rollout(

@@ -21,7 +21,6 @@ from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import classify_key, departed_key
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.at_risk import hosts_at_risk
-from supervisor.model.groups.facts import HostVersion
 
 
 class RosterObserver:
@@ -36,13 +35,11 @@ class RosterObserver:
         me: MemberId,
         began_at: float,
         report_of: Callable[[MemberId], MemberReport | None],
-        version_of: Callable[[MemberId], HostVersion | None],
     ) -> None:
         self.rollout = rollout  # The observed revision.
         self._member_id = me
         self._began_at = began_at
         self._report_of = report_of
-        self._version_of = version_of
         self._member_ids = {
             *(entry.id for entry in rollout.roster),
             *(outcome.id for outcome in (*rollout.skipped, *rollout.left_out)),
@@ -50,8 +47,6 @@ class RosterObserver:
         self._record_changes = ChangeReader[str]()
         self._member_changes = ChangeReader[MemberId]()
         self._unreachable_since: dict[MemberId, float] = {}
-        # What each outdated member ignores or cannot read, keyed by roster position.
-        self._version_conflicts: dict[int, str] = {}
         self._view = View()
 
     def view(
@@ -60,14 +55,10 @@ class RosterObserver:
         changed = self._find_changed_members(records, members)
         updated = self._build_view(changed, records, members) if changed else self._view
         unreachable_s = {member: now - since for member, since in self._unreachable_since.items()}
-        version_conflict = ""
-        if self._version_conflicts:
-            version_conflict = self._version_conflicts[min(self._version_conflicts)]
         new_view = replace(
             updated,
             unreachable_s=unreachable_s,
             alarm_reading=alarms,
-            version_conflict_reason=version_conflict,
         )
         self._view = new_view.with_cache_from(self._view, self.rollout, changed)
         return self._view
@@ -96,7 +87,6 @@ class RosterObserver:
             reports.pop(member_id, None)
             if (report := self._report_of(member_id)) is not None:
                 reports[member_id] = report
-            self._update_version_conflict(member_id)
             self._unreachable_since.pop(member_id, None)
             generation.pop(member_id, None)
             member = members.get(member_id)
@@ -125,17 +115,3 @@ class RosterObserver:
             stopped_supervisors=frozenset(stopped),
             at_risk=at_risk,
         )
-
-    def _update_version_conflict(self, member: MemberId) -> None:
-        rollout = self.rollout
-        if not rollout.open or (position := rollout.position_of(member)) is None:
-            return
-        self._version_conflicts.pop(position, None)
-        version = self._version_of(member)
-        if version is None:
-            return
-        reason = version.describe_ignored_options(rollout.policy)
-        if not reason:
-            reason = version.explain_size_limit(rollout.size)
-        if reason:
-            self._version_conflicts[position] = f"{rollout.roster[position].name} {reason}"

@@ -29,7 +29,6 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from hart.ident import Ident
-from steadlib.compat import legacy_text
 from steadlib.errors import FormatError
 from steadlib.limits import RING_FACT_MAX, ROLLOUT_ID_MAX, ROLLOUT_REASON_MAX
 from steadlib.wire import decode_map, encode
@@ -217,9 +216,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
             never_served=fields.get("never_served") is True,
             fails_with_base=fields.get("base_failing") is True,
             traffic=Tally.from_wire(fields.get("traffic")),
-            # Older versions do not write this key, so it is inferred from their reason.
-            in_health_check_period=fields.get("proving", legacy_text.is_health_check_period(reason))
-            is True,
+            in_health_check_period=fields.get("proving") is True,
         )
 
 

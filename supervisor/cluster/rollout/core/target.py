@@ -18,8 +18,8 @@ class RolloutTarget:
     If `release` is None, each member keeps its own release. A `config` of 0 means no configuration.
     A `config` of None means the newest version that was applied directly, without a rollout.
 
-    `config_hash` identifies the version's text. It is stored apart from `to_wire`, and older
-    versions of Stead omit it. Two states differ by their hashes only if both have one.
+    `config_hash` identifies the version's text. It is stored apart from `to_wire`, and some
+    stored rollouts omit it. Two states differ by their hashes only if both have one.
     """
 
     release: Ident | None = None

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
-from steadlib.errors import ConflictError, DeniedError
+from steadlib.errors import DeniedError
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.deploy_view import resolve_config_group
@@ -14,7 +14,6 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.compat.older_members import read_features
 from supervisor.features.certificates import account
 from supervisor.features.certificates.core import documents
 from supervisor.features.certificates.messages import (
@@ -25,7 +24,7 @@ from supervisor.features.certificates.messages import (
 )
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.facts import CERTIFICATE_HOSTS_FEATURE
+from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.groups.web_routes import get_memberless_tables
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
@@ -50,7 +49,6 @@ async def change_hosts(
     return CertificateHostsList(
         group=group,
         rows=[build_row(host, group, name) for name in names],
-        older_hosts=list_older_hosts(host, group),
     )
 
 
@@ -58,12 +56,8 @@ async def restrict(host: Host, group: str, name: str, hosts: Sequence[str], auth
     """Make `hosts` the only readers of a domain's current and future certificates."""
     key = documents.secret_name(name)
     allowed = get_allowed_readers(host.records, group, key)
-    if allowed is None and (older_hosts := list_older_hosts(host, group)):
-        raise ConflictError(
-            f"certificate for {name}",
-            f"cannot be restricted while {group} runs on an older version of Stead",
-            next=f"upgrade Stead on {', '.join(older_hosts)}",
-        )
+    if allowed is None:
+        require_supported_members(host.records, host.ring.members.list_live_members())
     # The ring may have forgotten a host that is to stay a reader.
     known = {member_id(public_key).hex(): public_key for public_key in allowed or ()}
     readers = {known[text] for text in hosts if text in known}
@@ -166,13 +160,3 @@ def is_valid_for_any(name: str, domains: Collection[str]) -> bool:
     if "*" in domains and name.startswith("*."):
         return True
     return any(documents.covers([name], domain) for domain in domains)
-
-
-def list_older_hosts(host: Host, group: str) -> list[str]:
-    """Return the group's live hosts that would ignore a restriction."""
-    return sorted(
-        member.sys.hostname
-        for member in host.census.reachable_members(group)
-        if CERTIFICATE_HOSTS_FEATURE
-        not in (read_features(host.records, bytes.fromhex(member.sys.member_id)) or ())
-    )

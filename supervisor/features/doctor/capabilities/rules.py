@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from steadlib.compat import legacy_text
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.features.doctor.capabilities.messages import HostCapabilities
 from supervisor.model.messages.service_status import ServiceRow
@@ -71,8 +70,6 @@ def check_limits(host: HostCapabilities, requirements: Requirements) -> Iterator
             restart = requirements.restart_command(row.service)
             yield HostFinding("limits", WARN, summary, FREEZE_IMPACT, restart)
         for warning in row.less:
-            if host.missing_limits is None and legacy_text.is_pids_warning(warning):
-                continue  # Older hosts also report the default limit.
             impact = "the setting is not in force"
             yield HostFinding("limits", WARN, f"{row.service}: {warning}", impact, next_step)
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from steadlib.compat import legacy_text
 from steadlib.limits import FACT_REASON_MAX
 from supervisor.base.text import shorten_line
-from supervisor.cluster.rollout.core.document import Mode, Rollout
+from supervisor.cluster.rollout.core.document import Mode, Rollout, is_default_reason
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.features.fleet.messages import FleetRevision
@@ -24,11 +23,7 @@ def build_rollout_entries(rollout: Rollout) -> Iterator[Entry]:
     target = shorten_release(str(rollout.target), group)
     entry_id = f"{group} {rollout.id}"
     direction = "back from" if rollout.mode is Mode.UNDO else "to"
-    reason = (
-        ""
-        if legacy_text.is_default_rollout_reason(rollout.proposal_reason)
-        else rollout.proposal_reason
-    )
+    reason = "" if is_default_reason(rollout.proposal_reason) else rollout.proposal_reason
     yield Entry(
         at=rollout.proposed_at,
         kind=kind,

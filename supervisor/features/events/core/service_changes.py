@@ -131,6 +131,6 @@ def classify_change(
     if old.instance_id and new.instance_id:
         has_restarted = is_new_instance(old, new)
     else:
-        # Older versions do not identify their process, so a restart is inferred from the timestamp.
+        # Only a ready process has an ID, so a restart is inferred from the timestamp.
         has_restarted = old.state_changed_at != new.state_changed_at and old.health == new.health
     return (EntryKind.START, EntryCode.RESTART, "restarted") if has_restarted else None

@@ -9,8 +9,7 @@ else follows from it on the hosts.
   IDs of the revisions that it builds on, from which a host can tell what its author knew.
 - A service *moves* if the file changes its `group`.
 
-Format 1, which Stead 0.4.0 writes, has no changes and is converted when it is read. Older versions
-of Stead refuse format 2.
+Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Read format 1 of the fleet's document, and the declarations that Stead 0.4.0 sends.
+"""Read format 1 of the fleet's document, which Stead 0.4.0 has stored.
 
 In that format, each host changed its own spec. A host on which a new spec failed published a
 *rejection*, and all hosts returned to the change's *fallback*. The document stays in format 1 until
-the file changes, so that hosts with 0.4.0 keep following it.
+the file changes.
 
 A group's *scope* is the set of configuration keys that the file owns. Format 1 leaves it unknown,
 because it does not say whether a group had a `[config]` table, or only secrets.

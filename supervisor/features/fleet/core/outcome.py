@@ -17,6 +17,7 @@ from steadlib.errors import ErrorCode
 from steadlib.listing import summarize_names
 from steadlib.sentences import join_sentence
 from steadlib.spelling import find_nearest
+from steadlib.version import OLDEST_VERSION, UPGRADE_THROUGH_OLDEST
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost, FleetService
 from supervisor.model.groups.change_outcome import ChangeCodes, ChangeOutcome, ChangeState
@@ -131,7 +132,7 @@ def examine_host(declaration: Declaration, host: FleetHost) -> Iterator[Finding]
             Kind.UNREACHABLE if is_needed else Kind.NOTICE, "unreachable", host.label, hint
         )
     elif not host.is_supported:
-        text, hint = "Stead is too old for this fleet file", "upgrade Stead on that host"
+        text, hint = f"its Stead is older than {OLDEST_VERSION}", UPGRADE_THROUGH_OLDEST
         yield Finding(Kind.TOO_OLD if is_needed else Kind.NOTICE, text, host.label, hint)
     elif host.problem:
         kind = Kind.FAILED if is_needed else Kind.NOTICE

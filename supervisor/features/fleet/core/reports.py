@@ -4,7 +4,7 @@
 - Its *obstacles* say why it cannot begin, finish or undo a *step*, the rollout with which an edit
   of the file reaches one group.
 - Its *rejections* say why a new spec has failed on it. Only a document in format 1, which Stead
-  0.4.0 writes, has them.
+  0.4.0 has stored, has them.
 
 A host's roles are those that the declaration *pins* to its member ID, and those that it *claims* in
 its report, from `--role` or an EC2 tag.
@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from steadlib.errors import InputError
 from steadlib.limits import KIB
+from steadlib.version import is_too_old
 from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.fleet.core.document import Content, Document, unpack
 from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
@@ -29,6 +30,7 @@ from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records.records import Records
+from supervisor.model.groups.member_versions import read_member_version
 
 REPORT_FACT: Final = "fleet"
 OBSTACLES_FACT: Final = "fleet-obstacles"
@@ -116,18 +118,6 @@ def _list_unpermitted(
                 yield name
 
 
-def _can_follow(
-    records: Records, member: MemberId, report: Report | None, document: Document
-) -> bool:
-    """Return whether a host's version of Stead is new enough for the document."""
-    if report is None:
-        # A host that publishes other facts but no report is too old to know about fleets. One
-        # without any facts has only just joined, and is assumed to be new enough.
-        return not records.facts_of(member)
-    is_published = bool(document.content.id)
-    return not is_published or report.format >= document.format
-
-
 def iter_hosts(
     records: Records, members: Iterable[RingMember], document: Document
 ) -> Iterator[FleetHost]:
@@ -138,8 +128,7 @@ def iter_hosts(
         member_id = member.id.hex()
         if member.health is MemberHealth.DEPARTED and member_id not in pinned:
             continue
-        published = read_report(records, member.id)
-        report = published or Report()
+        report = read_report(records, member.id) or Report()
         roles = sorted({*pinned.get(member_id, ()), *report.claimed_roles})
         assigned = content.declaration.list_services(roles)
         services = dict.fromkeys(assigned, NOT_RECEIVED)
@@ -161,7 +150,7 @@ def iter_hosts(
             member_id=member_id,
             address=member.address[0],
             is_reachable=member.health <= MemberHealth.SUSPECT,  # That is, ALIVE or SUSPECT.
-            is_supported=_can_follow(records, member.id, published, document),
+            is_supported=not is_too_old(read_member_version(records, member.id)),
             is_current=is_current,
             roles=roles,
             claimed_roles=list(report.claimed_roles),

@@ -37,7 +37,7 @@ class FleetService(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class HostSystem(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What decides which packages a host can run. Older versions of Stead report nothing."""
+    """What decides which packages a host can run."""
 
     build: str = ""  # The build ID of its Stead.
     target: str = ""

@@ -119,7 +119,7 @@ class Restore(Struct, frozen=True, kw_only=True):
         ]
 
     def body(self) -> bytes:
-        """Encode the restore. The stored keys keep the names that earlier versions use."""
+        """Encode the restore."""
         steps = [
             {
                 "group": str(step.group),

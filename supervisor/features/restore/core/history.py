@@ -12,8 +12,7 @@ stored in the ring under `ring/history/<service.group>` in this format:
 - `noted` is the time when the history was first stored, `begins` is the earliest time that it
   retains, and `newest` is the latest configuration version.
 - Rollouts and configurations are copied from their documents along with their timestamps. This
-  captures changes made by hosts that run an older Stead, and lets a reader add entries that
-  have not been stored yet. Copying is idempotent.
+  lets a reader add entries that have not been stored yet. Copying is idempotent.
 - `lines` contains each distinct configuration line once and is not compressed. A user with the
   `operate` role can add a value and read the record's size, so compression would leak a password
   one character at a time.

@@ -56,8 +56,6 @@ class CurrentGroup(Struct, frozen=True, kw_only=True):
       `active_target_text` is that target's configuration.
     - `delay_reason` describes the freeze or update window that delays rollouts.
     - `blocked_reason` explains why no rollout can be proposed.
-    - `unreporting_hosts` lists the hosts whose earlier Stead version does not report installed
-      releases.
     - `retained_releases` lists the releases that members keep installed or else report as missing.
     """
 
@@ -70,7 +68,6 @@ class CurrentGroup(Struct, frozen=True, kw_only=True):
     uses_rollouts: bool = True
     delay_reason: str = ""
     blocked_reason: str = ""
-    unreporting_hosts: Sequence[str] = ()
     retained_releases: Sequence[Ident] = ()
 
     @property
@@ -276,11 +273,6 @@ def _build_notes(
             yield (
                 f"{past_state.release} is older than the releases that hosts retain: "
                 "hosts that removed it must download it from the depot"
-            )
-        elif current.unreporting_hosts:
-            yield (
-                f"an older version of Stead on {format_names(current.unreporting_hosts)} does not "
-                f"report whether {past_state.release} is installed"
             )
     if unreachable := [
         member.sys.hostname for member in current.members if member.host_health is MemberHealth.DEAD

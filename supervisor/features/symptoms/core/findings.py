@@ -13,8 +13,7 @@ A `Symptom` is a currently observed failure. A host publishes its symptoms to th
     trouble   The failure: its reason (`because`) and the Unix time at which it began (`since`).
     peer      The affected host, if it is not the publishing one.
 
-Symptoms that are not failures are listed under `notes` with their `level`, because older versions
-would raise incidents for them.
+Symptoms that are not failures are listed under `notes` with their `level`, and raise no incident.
 """
 
 from __future__ import annotations

@@ -272,7 +272,7 @@ def build_member_symptom(
 ) -> Symptom:
     """Build the symptom for a failing group member.
 
-    Hosts with older versions publish no reason, so one is derived from the member's state.
+    If the member has published no reason, one is derived from its state.
     """
     reason = (
         "the health check is failing" if is_unhealthy(member) else f"the service is {member.state}"

@@ -25,9 +25,6 @@ from supervisor.base.text import to_serializable
 # The maximum size of the keys and digests in a service's record, which is written on every start.
 INPUTS_MAX_BYTES: Final = 32 * KIB
 COMBINED_KEY = "its configuration"  # The name of the shared digest, as shown in a restart reason.
-# The version assumed for a record that does not say which version of Stead rendered its files. The
-# first release did not store this.
-FIRST_STEAD_RELEASE: Final = "first"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

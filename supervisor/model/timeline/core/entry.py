@@ -10,7 +10,6 @@ import json
 from dataclasses import dataclass
 from enum import StrEnum
 
-from steadlib.compat import legacy_text
 from steadlib.fields import shallow_dict
 from supervisor.base.text import coerce_timestamp
 
@@ -69,6 +68,23 @@ class Entry:
         return json.dumps(fields).encode() + b"\n"
 
 
+def _classify_stored_text(kind: str, text: str) -> str:
+    """Return the code of a stored entry that has none. The phrases are those of such entries."""
+    if text.startswith("its supervisor started"):
+        return "boot"
+    if text == "restarted":
+        return "restart"
+    is_problem = kind == "crash" or (kind, text) == ("membership", "is unreachable")
+    if kind == "health":
+        is_problem = text != "serves again" and not text.endswith(": resolved")
+    elif kind == "rollout":
+        subject, _, result = text.partition(": ")
+        is_problem = not subject.endswith(" began") and result.startswith(
+            ("rolled back", "aborted")
+        )
+    return "problem" if is_problem else "info"
+
+
 def parse(line: bytes) -> Entry | None:
     """Parse a line, or return None if it is corrupt, as it may be after a power failure."""
     try:
@@ -79,7 +95,7 @@ def parse(line: bytes) -> Entry | None:
         }
     except ValueError, AttributeError, RecursionError:
         return None
-    texts["code"] = texts["code"] or legacy_text.classify_event(texts["kind"], texts["text"])
+    texts["code"] = texts["code"] or _classify_stored_text(texts["kind"], texts["text"])
     is_new_instance = fields.get("is_new_instance") is True
     at = coerce_timestamp(fields.get("at"))
     if not at:

@@ -12,7 +12,6 @@ from collections import deque
 from hashlib import blake2b
 from typing import Final
 
-from steadlib.compat import legacy_text
 from steadlib.errors import InputError
 from steadlib.limits import (
     FACT_NAME_MAX,
@@ -64,7 +63,7 @@ class OwnEntries:
                 group=group,
                 by=by,
                 id=entry_id,
-                rollout=rollout,
+                rollout=one_line(rollout, ROLLOUT_ID_MAX),
                 code=str(code),
             )
         )
@@ -105,15 +104,9 @@ def decode_entries(body: bytes) -> list[Entry]:
         return []
     entries = []
     for row in rows:
-        # Older versions do not publish the last two columns, `rollout` and `code`.
-        if not isinstance(row, list) or len(row) < 6:
+        if not isinstance(row, list) or len(row) < 8:
             continue
-        entry_id, at, kind, group, text, author = row[:6]
-        rollout = one_line(row[6], ROLLOUT_ID_MAX) if len(row) > 6 else ""
-        if len(row) > 7:
-            code = one_line(row[7], FACT_NAME_MAX)
-        else:
-            code = legacy_text.classify_event(str(kind), str(text))
+        entry_id, at, kind, group, text, author, rollout, code = row[:8]
         entries.append(
             Entry(
                 id=one_line(entry_id, FACT_NAME_MAX),
@@ -122,8 +115,8 @@ def decode_entries(body: bytes) -> list[Entry]:
                 group=one_line(group, 2 * FACT_NAME_MAX),
                 text=shorten_line(text, FACT_REASON_MAX),
                 by=one_line(author, GROUP_AUTHOR_MAX),
-                rollout=rollout,
-                code=code,
+                rollout=one_line(rollout, ROLLOUT_ID_MAX),
+                code=one_line(code, FACT_NAME_MAX),
             )
         )
     return entries

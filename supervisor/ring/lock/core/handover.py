@@ -59,7 +59,7 @@ def list_update_settings(trust: Trust, records: Records) -> dict[str, dict[bytes
         for key, loaded in read_loaded_groups(records).items()
         for group, updates in loaded.groups.items()
     }
-    for fact, member in iter_service_facts(records):  # Older versions publish only these.
+    for fact, member in iter_service_facts(records):  # Stored facts may have only these.
         if member.policy is not None and member.policy.approve:
             known.setdefault((fact.author, str(member.group)), Updates.APPROVAL)
     membership = Membership(trust, records)

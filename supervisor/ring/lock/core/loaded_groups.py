@@ -39,7 +39,7 @@ class LoadedGroups(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def read_loaded_groups(records: Records) -> dict[bytes, LoadedGroups]:
-    """Return the facts by public key. Older versions of Stead publish none."""
+    """Return the facts by public key."""
     loaded = {}
     for member in records.find_members_with_fact(FACT):
         if (fact := records.get(f"{fact_prefix(member)}{FACT}")) is not None:

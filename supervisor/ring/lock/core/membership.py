@@ -28,7 +28,7 @@ from supervisor.ring.lock.core.loaded_groups import read_loaded_groups
 from supervisor.ring.lock.core.proofs import Proof, parse_canonical
 from supervisor.ring.lock.core.trust import Trust
 
-# Older versions know only this fact for the groups whose services are stopped or cannot start.
+# This fact lists the groups whose services are stopped or cannot start.
 IDLE_FACT: Final = "idle"
 PERMITS_CACHED: Final = 16_384
 

@@ -8,7 +8,6 @@ from typing import Any
 from steadlib.errors import UnavailableError
 from supervisor.cluster.rollout.core.alarms import AlarmState
 from supervisor.cluster.rollout.core.document import Result
-from supervisor.model.groups.facts import HostVersion
 from tests.support.rollouts.alarms import WITH_ALARMS, FakeAlarmHost
 from tests.support.rollouts.decision_inputs import IDS
 
@@ -30,13 +29,6 @@ def test_one_member_polls_alarms_periodically_until_the_rollout_ends() -> None:
     # A host does not poll if another member is the designated reader.
     other_host = FakeAlarmHost(reader=IDS[2])
     assert (other_host.poll(), other_host.calls) == (None, 0)
-
-
-def test_next_member_polls_if_the_first_does_not_support_alarms() -> None:
-    second_host = FakeAlarmHost(me=IDS[1])
-    assert second_host.poll() is None
-    second_host.versions[IDS[0]] = HostVersion("0.1.0", frozenset())
-    assert second_host.poll() is not None
 
 
 def test_polling_continues_after_an_alarm_has_fired() -> None:

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from stead.hosts.old_agent import format_options
 from stead.project import desired_state, stored_options
 from stead.project.configuration.project_file import Project
 from supervisor.base import clock
@@ -55,6 +54,13 @@ def deploy(host: SimulatedSupervisor) -> None:
         *format_options(desired_state.choose_rollout_options(PROJECT, [True])),
     )
     assert command.returncode == 0, command.stderr
+
+
+def format_options(values: dict[str, object]) -> list[str]:
+    return [
+        f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}")
+        for name, value in values.items()
+    ]
 
 
 def await_result(host: SimulatedSupervisor) -> str:

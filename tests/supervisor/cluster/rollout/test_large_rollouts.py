@@ -17,9 +17,9 @@ from hart.ident import Ident
 from steadlib.errors import InputError, LimitError
 from steadlib.limits import (
     RING_CONFIG_MAX,
-    ROLLOUT_LEGACY_MEMBERS_MAX,
     ROLLOUT_MEMBERS_MAX,
     ROLLOUT_ROSTER_MAX,
+    ROLLOUT_UNPACKED_MEMBERS_MAX,
 )
 from steadlib.wire import decode, encode
 from supervisor.cluster.rollout.core import document
@@ -31,21 +31,16 @@ from supervisor.cluster.rollout.core.document import (
     RosterEntry,
 )
 from supervisor.cluster.rollout.core.proposal import (
-    OlderMemberError,
     RolloutCandidate,
-    build_undo_rollout,
     propose,
 )
 from supervisor.features.simulate.core.simulation import MemberProfile, simulate_rollout
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
 from supervisor.model.groups.packed_rollout import UNPACKED_BYTES_MAX
 from supervisor.model.spec.update_policy import Policy
 from tests.support.rollouts.decision_inputs import NEW, OLD, ROLLOUT
 from tests.support.rollouts.large_rollouts import make_large_rollout
 from tests.support.rollouts.records import make_rollout_record
-
-OLDER_VERSION = HostVersion("0.1.0", frozenset({"alarms"}))
 
 
 def round_trip(rollout: Rollout) -> Rollout:
@@ -100,7 +95,7 @@ def test_rollout_of_a_thousand_members_round_trips() -> None:
 
 
 def test_up_to_256_members_use_the_legacy_format() -> None:
-    rollout = make_large_rollout(ROLLOUT_LEGACY_MEMBERS_MAX)
+    rollout = make_large_rollout(ROLLOUT_UNPACKED_MEMBERS_MAX)
     # A row includes the membership epoch only if it is set. The sample's epochs are 0 or 7. `thing`
     # only names the data in error messages.
     rows = decode(rollout.body(), thing="it")["roster"]
@@ -114,7 +109,7 @@ def test_larger_rollout_omits_the_legacy_fields() -> None:
 
     Skipped members count toward the size.
     """
-    rollout = make_large_rollout(ROLLOUT_LEGACY_MEMBERS_MAX + 1)
+    rollout = make_large_rollout(ROLLOUT_UNPACKED_MEMBERS_MAX + 1)
     assert decode(
         rollout.with_member_skipped(rollout.roster[0].id, "", absent=True).body(), thing="it"
     ).keys() == {"id", "attempt", "packed"}
@@ -190,7 +185,7 @@ def test_largest_rollout_fits_its_record_with_incompressible_text() -> None:
     ],
 )
 def test_corrupt_document_raises_input_error(damage: Any) -> None:
-    outer = decode(make_large_rollout(ROLLOUT_LEGACY_MEMBERS_MAX + 1).body(), thing="it")
+    outer = decode(make_large_rollout(ROLLOUT_UNPACKED_MEMBERS_MAX + 1).body(), thing="it")
     value = decode(zlib.decompress(outer["packed"]), thing="it")
     with pytest.raises(InputError):
         document.read(
@@ -250,33 +245,3 @@ def test_a_roster_that_is_full_of_lost_hosts_names_the_command_that_removes_them
             [*make_candidates(1), *make_candidates(ROLLOUT_ROSTER_MAX, MemberHealth.DEAD)]
         )
     assert "stead ring depart" in caught.value.next
-
-
-def test_older_member_blocks_a_large_rollout_and_a_large_rollback() -> None:
-    old = RolloutCandidate(id=b"o" * 16, name="old", version=OLDER_VERSION)
-    others = make_candidates(
-        ROLLOUT_LEGACY_MEMBERS_MAX, version=HostVersion("0.1.0", frozenset(SUPPORTED_FEATURES))
-    )
-    assert (
-        # Up to 256 members are accepted, and a departed member does not count.
-        len(propose_rollout([old, *others[1:]]).roster)
-        == len(propose_rollout([replace(old, health=MemberHealth.DEPARTED), *others]).roster)
-        == 256
-    )
-    with pytest.raises(
-        OlderMemberError,
-        match=r"old runs Stead 0\.1\.0, which does not support rollouts with more than 256",
-    ) as caught:
-        propose_rollout([old, *others])
-    assert caught.value.next == "run `stead sup upgrade` on old"
-    with pytest.raises(OlderMemberError) as caught:
-        build_undo_rollout(
-            ROLLOUT,
-            OLD,
-            candidates=[replace(old, health=MemberHealth.DEAD), *others],
-            change_id="y",
-            by="",
-            why="",
-            proposed_at=0.0,
-        )
-    assert "stead ring depart old" in caught.value.next

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from steadlib.limits import ROLLOUT_LEGACY_MEMBERS_MAX
+from steadlib.limits import ROLLOUT_UNPACKED_MEMBERS_MAX
 from supervisor.base.control.progress import warning
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.cluster.rollout.core import document
@@ -20,7 +20,7 @@ def round_trip(rollout):
     return document.read(fact(PEER, "any", rollout.body()), GROUP)
 
 
-@pytest.mark.parametrize("size", [1, ROLLOUT_LEGACY_MEMBERS_MAX + 1])
+@pytest.mark.parametrize("size", [1, ROLLOUT_UNPACKED_MEMBERS_MAX + 1])
 def test_finished_rollout_stores_a_limited_number_of_left_out_hosts(size):
     """The two sizes cover the formats for small and large rollouts."""
     ids = [number.to_bytes(16) for number in range(size + 100)]

@@ -69,11 +69,11 @@ def test_rollout_document_round_trips() -> None:
 
 def test_largest_legacy_rollout_fits_its_record() -> None:
     """The roster is full, and every member has a long name and a long failure reason."""
-    from steadlib.limits import RING_CONFIG_MAX, ROLLOUT_LEGACY_MEMBERS_MAX
+    from steadlib.limits import RING_CONFIG_MAX, ROLLOUT_UNPACKED_MEMBERS_MAX
 
     roster = tuple(
         document.RosterEntry(number.to_bytes(16, "big"), "ü" * 200)
-        for number in range(ROLLOUT_LEGACY_MEMBERS_MAX)
+        for number in range(ROLLOUT_UNPACKED_MEMBERS_MAX)
     )
     outcomes = tuple(
         RolloutOutcome(entry.id, entry.name, "failed", "reason " * 100) for entry in roster

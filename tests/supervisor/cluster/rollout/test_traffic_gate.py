@@ -13,9 +13,11 @@ import pytest
 from hart.root import Root
 from supervisor.base.part import FunctionPart
 from supervisor.cluster.rollout import traffic_gate
+from supervisor.features.projects.messages import CheckProject
 from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.traffic.error_counter import Increase
 from supervisor.model.traffic.responses import GroupCounters, SplitResponses
+from supervisor.model.verdict import Level
 from supervisor.service import request_counters
 from supervisor.service.host import HostResources
 from tests.support.sim.traffic import Counter
@@ -234,7 +236,12 @@ def test_without_the_check_a_regression_is_an_incident_until_the_rollback(tmp_pa
         assert WEB_2 in incident["because"]
         host.send_command("deploy rollback", group=GROUP)
         await_result(host)
-        assert host.send_command("project problems", service="web", members=[]) == []
+        assert list_failed_checks(host) == []
+
+
+def list_failed_checks(host):
+    checks = CheckProject.read_reply(host.send_command(CheckProject.command_name(), service="web"))
+    return [check for check in checks.checks if check.result is Level.FAILED]
 
 
 def test_an_outage_is_an_incident_without_any_update(tmp_path, proxy):
@@ -253,7 +260,7 @@ def test_repeated_crashes_are_a_problem_but_a_single_one_is_not(tmp_path, proxy)
         for _ in range(2):
             host.exit("web", code=1)
             host.wait(30)
-            counts.append(len(host.send_command("project problems", service="web", members=[])))
+            counts.append(len(list_failed_checks(host)))
         assert (counts, list_topics(host)) == ([0, 1], ["crashes"])
 
 

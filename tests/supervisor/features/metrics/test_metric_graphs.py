@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from steadlib.errors import ErrorCode, UnavailableError, UsageError
+from steadlib.errors import UnavailableError
 from supervisor.base import clock
-from supervisor.features.metrics.graphs import QUERIED_HOSTS_MAX, is_unknown_command
+from supervisor.features.metrics.graphs import QUERIED_HOSTS_MAX
 from supervisor.features.metrics.store import add_sample
 from supervisor.gossip.membership.members import RingMember
 from supervisor.ring.remote_commands import control, permissions
@@ -109,11 +109,3 @@ async def test_page_of_a_service_with_an_unreadable_spec_has_no_graphs(
         assert "is not TOML" in await fetch_page(
             gateway, create_operator_token(host), f"/hosts/{host.sys.member_id}"
         )
-
-
-async def test_an_unknown_command_is_recognized_by_its_code_or_by_the_text_of_an_old_host() -> None:
-    assert is_unknown_command(
-        UsageError("reworded", "", error_code=ErrorCode.UNKNOWN_COMMAND), "figures"
-    )
-    assert is_unknown_command(UsageError("figures", "cannot be given from another host"), "figures")
-    assert not is_unknown_command(UsageError("span year", "is not kept"), "figures")

@@ -92,11 +92,9 @@ def test_host_problem_sends_one_message_within_a_minute_and_can_be_silenced(tmp_
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("cause", "cause_code", "is_oom"),
-    [("any wording", "oom", True), ("out of memory (limit 64 MiB)", "", True), ("", "", False)],
+    [("any wording", "oom", True), ("", "", False)],
 )
-def test_oom_kill_is_recognized_by_its_code_or_by_legacy_text(
-    tmp_path, monkeypatch, cause, cause_code, is_oom
-):
+def test_oom_kill_is_recognized_by_its_code(tmp_path, monkeypatch, cause, cause_code, is_oom):
     monkeypatch.setattr(host_watch, "check_memory", lambda was_low: "")
     causes = {"cause": cause, "cause_code": cause_code}
     monkeypatch.setattr(simulated_holder, "Exited", lambda **fields: Exited(**fields | causes))

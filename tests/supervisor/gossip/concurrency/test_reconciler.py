@@ -405,7 +405,6 @@ def test_a_write_honors_revision_numbers_and_names_its_parent():
     version = parse_version(record)
     assert (version.revision, *version.lineage.seen.values()) == (7, 7)
     assert version.lineage.parent == content_hash(parent)[:PARENT_SIZE]
-    assert draft_write(*arguments, body, expect=1, omits_lineage=True)[0].body == body
     with raises_error("conflict", current=1):
         draft_write(*arguments, None, expect=0)
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 from steadlib.limits import RING_FACTS_BYTES
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.capacity import group_warnings, ring_warnings
-from supervisor.model.groups.facts import SUPPORTED_FEATURES, HostVersion
 from tests.support.explanations import assert_mentions
 from tests.support.ring.records import PEER, member
 
@@ -17,15 +16,10 @@ DEAD, DEPARTED = (
 )
 
 
-def get_warnings(
-    alive: int, dead: int = 0, features: tuple[str, ...] = SUPPORTED_FEATURES
-) -> list[str]:
+def get_warnings(alive: int, dead: int = 0) -> list[str]:
     """Return the warnings for a group that also has 500 departed members, which never count."""
     members = [*[DEAD] * dead, *[ALIVE] * alive, *[DEPARTED] * 500]
-    return [
-        str(warning)
-        for warning in group_warnings(members, lambda _: HostVersion("0.1.0", frozenset(features)))
-    ]
+    return [str(warning) for warning in group_warnings(members)]
 
 
 def test_group_warns_at_90_percent_of_the_reachable_member_limit() -> None:
@@ -43,15 +37,8 @@ def test_warning_counts_unreachable_members_that_fill_the_group() -> None:
     assert "stead ring depart HOST" in warning
 
 
-def test_warning_names_older_hosts_with_a_lower_limit() -> None:
-    """Without the "large rollouts" feature, the limit is 256, so the warning starts at 231."""
-    assert get_warnings(alive=230, features=("alarms",)) == []
-    (warning,) = get_warnings(alive=200, dead=31, features=("alarms",))
-    assert warning.endswith(f"exceeds 256; next: run `stead sup upgrade` on {ALIVE.sys.hostname}")
-
-
 def test_a_group_without_rollouts_has_no_limit() -> None:
-    assert list(group_warnings([replace(ALIVE, strategy="none")] * 3000, lambda _: None)) == []
+    assert list(group_warnings([replace(ALIVE, strategy="none")] * 3000)) == []
 
 
 def test_ring_warns_about_host_count_and_metadata_size() -> None:
@@ -66,16 +53,13 @@ def test_ring_warns_about_host_count_and_metadata_size() -> None:
 
 
 def test_each_warning_gives_the_count_and_its_limit() -> None:
-    reachable, listed, older = get_warnings(alive=1000, dead=900, features=())
+    reachable, listed = get_warnings(alive=1000, dead=900)
     assert_mentions(reachable, ALIVE.group, "1,000", "1,024")
     assert_mentions(listed, ALIVE.group, "1,900", "2,048")
-    assert_mentions(older, ALIVE.group, "1,900", 256)
     hosts, metadata = map(str, ring_warnings(4500, RING_FACTS_BYTES))
     assert_mentions(hosts, "4,500", "5,000")
     assert_mentions(metadata, "256 MiB")
 
 
 def test_removing_hosts_is_suggested_only_if_they_are_unreachable() -> None:
-    (warning,) = group_warnings([DEAD] * 256, {PEER.id: HostVersion("0.1.0", frozenset())}.get)
-    assert_mentions(warning.hint, "stead ring depart h1")
     assert len(get_warnings(alive=2000)) == 1

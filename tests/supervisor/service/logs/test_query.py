@@ -6,31 +6,24 @@ from pathlib import Path
 
 import pytest
 
-from steadlib.compat import legacy_text
 from supervisor.model.messages.logs import LogQuery
 from supervisor.service.logs.query import LogReader, find_logs, suggest_log_command
 from supervisor.service.run.hook_runner import HOOK_LINE_MAX, shorten_line
 
 
 @pytest.mark.parametrize(
-    ("reason", "option"),
+    ("hook", "option"),
     [
-        (
-            "the reconfigure hook exited with code 1: line 3: unknown directive",
-            "--hook reconfigure",
-        ),
-        ("the file-updated hook timed out after 60 s and was killed", "--hook file-updated"),
-        ("the health-check hook exited with code 2", "--hook health-check"),
-        ("the ready hook exited with code 1", "--hook ready"),
+        *((hook, f"--hook {hook}") for hook in ("reconfigure", "file-updated", "health-check")),
+        ("ready", "--hook ready"),
         # `--failed` shows the last failed start, which includes a failed init hook.
-        ("the init hook exited with code 1", "--failed"),
-        # It is also the fallback if the reason does not begin with a known hook.
-        ("it exited with code 1: the reconfigure hook said so", "--failed"),
-        ("the strange hook exited with code 1", "--failed"),
+        ("init", "--failed"),
+        # It is also the fallback if no known hook has failed.
+        ("", "--failed"),
+        ("strange", "--failed"),
     ],
 )
-def test_suggested_command_selects_log_of_failed_hook(reason: str, option: str) -> None:
-    _, hook = legacy_text.parse_config_failure(f"version 2 failed on web1: {reason}", 2)
+def test_suggested_command_selects_log_of_failed_hook(hook: str, option: str) -> None:
     assert suggest_log_command("web", hook) == f"stead svc logs web {option}"
 
 

@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from steadlib.compat import legacy_text
 from steadlib.errors import ConflictError
 from supervisor.base import clock
 from supervisor.cluster.rollout import freeze
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
 SKIP_AFTER_FAILURE_S: Final = 60.0
 # How long a rollout stays frozen before the refresh is checked again.
 REFRESH_FREEZE_S: Final = 150.0
+FREEZE_AUTHOR: Final = "Auto Scaling"  # Hosts may replace a freeze only if it has this author.
 LOCKED_RECHECK_S: Final = 30.0  # The polling interval in a locked ring, which allows no freeze.
 NO_REFRESH_CACHE_S: Final = 5.0  # How long to cache the result that no refresh is in progress.
 
@@ -88,12 +88,12 @@ class RefreshFreeze:
         now = clock.wall()
         record = self._host.records.get(key)
         current = freeze.read(record)
-        if current is not None and current.author != legacy_text.REFRESH_FREEZE_AUTHOR:
+        if current is not None and current.author != FREEZE_AUTHOR:
             is_active = not current.until or now < current.until
             if is_active:
                 return  # Keep the operator's freeze.
         new_freeze = freeze.Freeze(
-            until=now + REFRESH_FREEZE_S, author=legacy_text.REFRESH_FREEZE_AUTHOR, reason=reason
+            until=now + REFRESH_FREEZE_S, author=FREEZE_AUTHOR, reason=reason
         )
         with suppress(ConflictError):  # Another host has frozen the rollout in the meantime.
             await self._host.ring.put(

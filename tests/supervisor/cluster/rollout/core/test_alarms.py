@@ -22,7 +22,7 @@ from supervisor.cluster.rollout.core.alarms import (
 )
 from supervisor.cluster.rollout.core.closing import build_revision
 from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
-from supervisor.cluster.rollout.core.document import Mode, Result
+from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.cluster.rollout.core.steps import MemberReport, RolloutStep
@@ -164,41 +164,6 @@ def test_alarm_reverts_an_updating_member_unless_the_failure_budget_covers_it() 
     reports = view(DONE, report(RolloutStep.SWITCHING), PREPARED)
     assert decide_for(switching, reports, alarmed).action is RolloutAction.REVERT
     assert decide_for(switching, reports, with_budget).action is RolloutAction.WAIT
-
-
-def test_a_member_that_ignores_alarms_pauses_the_rollout() -> None:
-    """All Stead versions understand a pause.
-
-    Any member may write it, because the first member may be the outdated one. Urgent rollouts
-    ignore alarms.
-    """
-    group_view = dataclasses.replace(
-        view(PREPARED, PREPARED, PREPARED),
-        version_conflict_reason="h3 runs Stead 0.1.0, which ignores --alarm",
-    )
-    decision = decide_for(local_member(RolloutStep.PREPARED), group_view)
-    assert decision.action is RolloutAction.PAUSE
-    assert (
-        decide_for(local_member(RolloutStep.PREPARED, number=1), group_view).action
-        is RolloutAction.PAUSE
-    )
-    assert (
-        decide_for(local_member(RolloutStep.PREPARED), group_view, urgent=True).action
-        is RolloutAction.BEGIN
-    )
-    paused = build_revision(
-        ROLLOUT,
-        decision,
-        IDS[0],
-        local_member(RolloutStep.PREPARED).local_state,
-        group_view,
-        wall_s=60.0,
-    )
-    assert (paused.mode, paused.command_reason) == (Mode.PAUSED, decision.reason)
-    assert (
-        "stead sup upgrade on that host, then stead rollout resume web.default"
-        in paused.command_reason
-    )
 
 
 def test_budget_and_auto_rollback_apply_to_alarms_too() -> None:

@@ -18,7 +18,6 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.spec.update_policy import AbsentPolicy, Amount
 from tests.support.explanations import assert_mentions
 from tests.support.rollouts.decision_inputs import (
-    ALL_PREPARED,
     DONE,
     H1,
     H2,
@@ -327,12 +326,3 @@ def test_a_rollback_waits_for_a_turn_and_its_reversal(lost_s, action):
         view(DONE, STOPPED, DONE, health={H3: MemberHealth.DEAD}), unreachable_s={IDS[H3]: lost_s}
     )
     assert_decision(decide_for(local_member(Step.DONE), group, CANCELLED), action)
-
-
-@pytest.mark.parametrize(
-    ("changes", "action"),
-    [({}, Action.PAUSE), ({"urgent": True}, Action.WAIT), ({"mode": Mode.PAUSED}, Action.WAIT)],
-)
-def test_an_older_member_pauses_only_an_ordinary_rollout(changes, action):
-    group = replace(ALL_PREPARED, version_conflict_reason="too old")
-    assert_decision(decide_for(local_member(Step.PREPARED, number=H2), group, **changes), action)

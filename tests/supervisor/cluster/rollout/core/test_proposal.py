@@ -24,7 +24,7 @@ from supervisor.cluster.rollout.core.closing import build_quarantine_entry
 from supervisor.cluster.rollout.core.decision import RolloutAction, RolloutDecision
 from supervisor.cluster.rollout.core.document import Mode, QuarantinedRelease, Result, Rollout
 from supervisor.cluster.rollout.core.proposal import (
-    OlderMemberError,
+    MemberTooOldError,
     RolloutCandidate,
     build_roster,
     build_undo_rollout,
@@ -35,12 +35,10 @@ from supervisor.cluster.rollout.core.proposal import (
     find_common_state,
     find_last_good_state,
     propose,
-    refuse_older_members,
 )
 from supervisor.cluster.rollout.core.steps import RevisionId
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.facts import HostVersion
 from supervisor.model.spec.spec import Condition, ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import Policy
 from tests.support.errors import raises_error
@@ -96,22 +94,14 @@ def propose_rollout(
     )
 
 
-def test_rollout_is_refused_if_a_member_does_not_support_an_option() -> None:
-    """An unreachable member counts, because it may return. A departed member does not."""
-    older = replace(make_candidate(3), version=HostVersion("0.1.0", frozenset()))
-    policy = Policy(alarms=("errors",))
-    with pytest.raises(OlderMemberError, match="h3 runs Stead") as caught:
-        refuse_older_members(
-            WEB, policy, [make_candidate(1), replace(older, health=MemberHealth.DEAD)]
-        )
-    # An error's `next` is the step that it suggests to the user.
-    assert "stead sup upgrade on h3" in caught.value.next
-    # Nothing is refused if the option is unused, the member has departed, or it supports alarms.
-    refuse_older_members(WEB, Policy(), [older])
-    refuse_older_members(WEB, policy, [replace(older, health=MemberHealth.DEPARTED)])
-    refuse_older_members(
-        WEB, policy, [replace(older, version=HostVersion("0.2.0", frozenset({"alarms"})))]
-    )
+def test_rollout_is_refused_if_a_reachable_member_is_too_old() -> None:
+    older = replace(make_candidate(3), version="0.4.0")
+    with pytest.raises(MemberTooOldError, match="h3") as caught:
+        check_members_can_roll_out(WEB, [make_candidate(1), older])
+    assert caught.value.error_code == "version_too_old"
+    for health in (MemberHealth.DEAD, MemberHealth.DEPARTED):
+        check_members_can_roll_out(WEB, [replace(older, health=health)])
+    check_members_can_roll_out(WEB, [replace(older, version="0.5.0")])
 
 
 def test_roster_puts_non_serving_members_first_and_groups_by_zone() -> None:
@@ -517,13 +507,6 @@ def test_quarantine_entry_is_found_by_release() -> None:
     )
     assert failed.find_quarantine_entry(TWO).reason == "it crashed"
     assert failed.find_quarantine_entry(ONE) is failed.find_quarantine_entry(None) is None
-
-
-def test_the_advice_about_an_older_member_names_the_group() -> None:
-    older = replace(make_candidate(1), version=HostVersion("0.1.0", frozenset()))
-    with pytest.raises(OlderMemberError) as caught:
-        check_members_can_roll_out(WEB, Policy(alarms=("errors",)), [older])
-    assert str(WEB) in caught.value.next.split()
 
 
 def test_an_undo_lifts_only_the_quarantine_of_the_release_that_it_restores() -> None:

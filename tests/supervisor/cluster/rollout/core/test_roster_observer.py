@@ -53,12 +53,12 @@ def start_rollout(host: SimulatedSupervisor) -> None:
     host.send_command("deploy start", group=str(GROUP), release=NEXT, by="ann", wait_s=0)
 
 
-def set_first_host_features(host: SimulatedSupervisor, *features: str) -> None:
-    """Set the features that the peer web-0 claims to support."""
+def set_first_host_version(host: SimulatedSupervisor, version: str) -> None:
+    """Set the version of Stead that the peer web-0 reports."""
     record = host.internals.records.get(f"{fact_prefix(key_of(0).id)}host")
     assert record is not None
     publish_peer_facts(
-        host, "host", [encode({**decode(record.body or b"", thing="host"), "knows": [*features]})]
+        host, "host", [encode({**decode(record.body or b"", thing="host"), "version": version})]
     )
 
 
@@ -114,7 +114,6 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(
             rollouts.own_member_id,
             0.0,
             lambda member_id: rollouts.report(member_id, GROUP),
-            rollouts.get_supervisor_version,
         )
         assert (
             rollouts.view(GROUP)
@@ -124,42 +123,30 @@ def test_incremental_view_matches_a_fresh_observer_after_every_change(
         assert at_risk_hosts.find_in(records) == rollouts.view(GROUP).at_risk
 
 
-def test_older_member_in_a_large_group_causes_a_warning_a_refusal_and_a_pause(
+def test_a_member_that_is_too_old_is_named_and_prevents_a_rollout(
     host: SimulatedSupervisor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # With this host, the group exceeds the 256 members that older versions support.
-    add_fake_members(host.internals, count=256, services=1)
-    set_first_host_features(host, "alarms")
-    stderr, upgrade_hint = (
-        host.stead("svc", "load", "t/app-0", "--strategy", "rolling").stderr,
-        "run `stead sup upgrade` on web-0",
-    )
-    assert "warning: app-0.default has 257 members, of which 1 run an older version" in stderr
-    assert upgrade_hint in host.stead("ring", "status").stdout
+    add_fake_members(host.internals, count=2, services=1)
+    set_first_host_version(host, "0.4.0")
+    host.load("t/app-0", strategy="rolling")
+    assert "web-0 runs Stead 0.4.0" in host.stead("ring", "status").stdout
     monkeypatch.setattr(
         doctor_probes.client,
         "send_raw",
         lambda _, request, __: host.send_command(request["command"]),
     )
-    assert [
-        fix for _, _, fix in doctor_probes.add_supervisor(Facts(now=0), host.settings).ring_limits
-    ] == [upgrade_hint]
-    with pytest.raises(ConflictError, match=r"web-0 runs Stead 0\.1\.0, which does not support"):
+    ((summary, _, _),) = doctor_probes.add_supervisor(Facts(now=0), host.settings).ring_limits
+    assert "web-0" in summary
+    with pytest.raises(ConflictError, match="web-0"):
         start_rollout(host)
 
-    # The rollout starts once web-0 is upgraded, and pauses when web-0 is downgraded again.
-    set_first_host_features(host, "alarms", "large rollouts")
+    set_first_host_version(host, "0.5.0")
     start_rollout(host)
-    assert len(host.send_command("deploy status", group=str(GROUP))["rows"]) == 257
-
-    set_first_host_features(host, "alarms")
-    status = host.send_command("deploy status", group=str(GROUP))
-    assert status["result"] == "paused"
-    assert status["because"].startswith("web-0 runs Stead 0.1.0, ")
+    assert len(host.send_command("deploy status", group=str(GROUP))["rows"]) == 3
 
 
 def test_the_view_includes_the_latest_alarm_reading(host: SimulatedSupervisor) -> None:
-    observer = RosterObserver(ROLLOUT, IDS[0], 0.0, lambda _: None, lambda _: None)
+    observer = RosterObserver(ROLLOUT, IDS[0], 0.0, lambda _: None)
     reading = RolloutAlarmReading(rollout_id=ROLLOUT.id, read_at=1.0, alarms=())
     view = observer.view(host.internals.records, host.internals.ring.members, reading, 1.0)
     assert view.alarm_reading == reading
@@ -179,7 +166,7 @@ def test_a_host_that_was_only_shut_down_or_is_unknown_counts_as_unreachable(host
     put(records, departed_key(removed), encode(to_plain(Departure(1, me, ""))))
     rollout = dataclasses.replace(ROLLOUT, roster=tuple(RosterEntry(member, "h") for member in ids))
     reports = {suspect: MemberReport()}
-    observer = RosterObserver(rollout, me, 2.0, reports.get, lambda _: None)
+    observer = RosterObserver(rollout, me, 2.0, reports.get)
     assert observer.view(records, members, None, 10.0) == View(
         reports=reports,
         health=health

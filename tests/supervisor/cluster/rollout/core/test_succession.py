@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from steadlib.limits import ROLLOUT_LEGACY_MEMBERS_MAX, ROLLOUT_MEMBERS_MAX, ROLLOUT_ROSTER_MAX
+from steadlib.limits import ROLLOUT_MEMBERS_MAX, ROLLOUT_ROSTER_MAX
 from supervisor.cluster.rollout.core import proposal
 from supervisor.cluster.rollout.core.channel import evaluate_channel_head
 from supervisor.cluster.rollout.core.document import Mode, QuarantinedRelease, Result
@@ -14,7 +14,6 @@ from supervisor.cluster.rollout.core.proposal import RolloutCandidate
 from supervisor.cluster.rollout.core.steps import NO_REVISION_ID, RevisionId, RolloutStep
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.gossip.messages import MemberHealth
-from supervisor.model.groups.facts import HostVersion
 from supervisor.model.spec.spec import ServiceSpec, Strategy
 from tests.support.explanations import assert_mentions, raises_explained
 from tests.support.rollouts.decision_inputs import (
@@ -32,7 +31,6 @@ from tests.support.rollouts.decision_inputs import (
 GROUP = ROLLOUT.group
 MEMBER = RolloutCandidate(id=IDS[0], name="h1", running_state=OLD)
 LOST = structs.replace(MEMBER, name="h2", health=MemberHealth.DEAD)
-OLD_VERSION = HostVersion("0.1.0", frozenset())
 SPEC = ServiceSpec(ident=NEW.release.family, strategy=Strategy.ROLLING)
 FINISHED = replace(ROLLOUT, result=Result.DONE)
 QUARANTINED = replace(ROLLOUT, quarantine=(QuarantinedRelease(OTHER.release, "crash", 1.0),))
@@ -101,29 +99,12 @@ def test_an_undo_is_urgent_and_works_in_a_group_that_has_outgrown_its_limit():
         ({"before": ROLLOUT, "target": NEW}, "conflict", [NEW]),
         ({"before": QUARANTINED}, "conflict", [OTHER, "crash"]),
         ({"members": [LOST, *[MEMBER] * (ROLLOUT_MEMBERS_MAX + 1)]}, "limit", ["1,025"]),
-        (
-            {
-                "members": [structs.replace(MEMBER, version=OLD_VERSION)],
-                "policy": with_policy(alarms=("errors",)).policy,
-            },
-            "conflict",
-            ["h1"],
-        ),
+        ({"members": [structs.replace(MEMBER, version="0.4.0")]}, "version_too_old", ["h1"]),
     ],
 )
 def test_a_refused_proposal_is_explained(arguments, code, facts):
     with raises_explained(code, GROUP, *facts):
         propose(**{"before": None} | arguments)
-
-
-@pytest.mark.parametrize(
-    ("older", "facts"),
-    [([LOST], ["stead ring depart h2"]), ([*[LOST] * 7, MEMBER], ["h1", "0.1.0", 7])],
-)
-def test_a_large_group_is_told_which_older_host_to_upgrade_first(older, facts):
-    members = [structs.replace(member, version=OLD_VERSION) for member in older]
-    with raises_explained("conflict", GROUP, *facts):
-        propose(None, members=members + [MEMBER] * ROLLOUT_LEGACY_MEMBERS_MAX)
 
 
 @pytest.mark.parametrize("change", [{"mode": Mode.FORWARD}, {"attempt": 2}, {"alarm_reason": ""}])

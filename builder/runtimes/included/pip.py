@@ -1,4 +1,4 @@
-"""Recognize the Python packages without pip that versions before 0.3.0 could build."""
+"""Recognize the stored Python packages that lack pip, as those from before 0.3.0 may."""
 
 from __future__ import annotations
 

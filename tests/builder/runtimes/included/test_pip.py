@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from builder.compat.pip import is_called_by
 from builder.plan.model import StepTexts
+from builder.runtimes.included.pip import is_called_by
 from tests.support.builder.shared_caches import create_fast_workshop
 
 APPLICATION = """

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from supervisor.compat.other_version import (
+from supervisor.model.storage.record import RunRecord
+from supervisor.model.template_rendering.other_version import (
     find_differing_files,
     find_differing_inputs,
 )
-from supervisor.model.storage.record import RunRecord
-from supervisor.model.template_rendering.core.inputs import FIRST_STEAD_RELEASE
 
 INPUTS = {"configuration": "c", "address": "a", "members": "m"}
 
@@ -18,21 +17,19 @@ INPUTS = {"configuration": "c", "address": "a", "members": "m"}
     ("record", "differing"),
     [
         # If digests were recorded, the revision is ignored.
-        (RunRecord(by="0.2", inputs=INPUTS, revision=1, term=7), set()),
-        (RunRecord(by="0.2", inputs=INPUTS, revision=1, term=6), {"leader"}),
+        (RunRecord(by="0.5.0", inputs=INPUTS, revision=1, term=7), set()),
+        (RunRecord(by="0.5.0", inputs=INPUTS, revision=1, term=6), {"leader"}),
         (
-            RunRecord(by="0.2", inputs={**INPUTS, "configuration": "other"}, revision=1, term=7),
+            RunRecord(by="0.5.0", inputs={**INPUTS, "configuration": "other"}, revision=1, term=7),
             {"configuration"},
         ),
         (
-            RunRecord(by="0.2", inputs={**INPUTS, "a later version's": "x"}, revision=1, term=7),
+            RunRecord(by="0.5.0", inputs={**INPUTS, "a later version's": "x"}, revision=1, term=7),
             set(),
         ),
         # Without digests, the revision is compared, and the members are assumed to have changed.
-        (RunRecord(by="0.2", revision=2, term=7), {"members"}),
-        (RunRecord(by="0.2", revision=1, term=7), {"members", "configuration"}),
-        # The first Stead release did not record the term.
-        (RunRecord(by=FIRST_STEAD_RELEASE, revision=2), {"members"}),
+        (RunRecord(by="0.5.0", revision=2, term=7), {"members"}),
+        (RunRecord(by="0.5.0", revision=1, term=7), {"members", "configuration"}),
     ],
 )
 def test_inputs_changed_since_another_version_rendered_are_found(

@@ -1,1 +1,0 @@
-"""Support for earlier releases of Stead."""
