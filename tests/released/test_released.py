@@ -48,7 +48,7 @@ def test_manual_lists_exactly_the_released_public_modules() -> None:
         row["name"].partition(":")[0]
         for file in HERE.glob("surface-*.jsonl")
         for row in map(json.loads, file.read_text().splitlines())
-        if row["kind"] in ("class", "function")
+        if row["kind"] in ("module", "class", "function")
     }
     assert released_names == stable_modules()
 

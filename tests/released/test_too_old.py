@@ -75,7 +75,7 @@ def test_a_member_keeps_serving_and_is_named_until_its_upgrade(launch, tmp_path,
     )
     documents = list_documents(new)
 
-    assert "host old runs Stead 0.4.0" in new.run("ring", "status")
+    assert re.search(r"host old .*runs Stead 0\.4\.0", new.run("ring", "status"))
     operators = OperatorAccounts(tmp_path / "people", monkeypatch)
     for command in (
         ("apply", tmp_path / "fleet.toml", "--yes"),

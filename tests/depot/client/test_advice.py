@@ -26,7 +26,7 @@ def test_suggestion_covers_only_the_unmet_promotion_requirements(
     )
     with pytest.raises(ConflictError) as sent:
         raise_if_unapproved("waits", {Ident("acme", "web"): unmet})
-    code = read_error_code(409, routes.problem(sent.value) | {"detail": "reworded"})
+    code = read_error_code(routes.problem(sent.value) | {"detail": "reworded"})
     # "PROMOTE" stands for the command that a second approver would run.
     with pytest.raises(ConflictError) as received, suggest_approval_steps("PROMOTE"):
         raise ConflictError("promotion", "reworded", error_code=code or "")

@@ -499,24 +499,12 @@ async def test_each_format_is_verified_and_repaired_separately(tmp_path: Path) -
 @ONLY_SQLITE
 @pytest.mark.asyncio
 @pytest.mark.parametrize("blocks_first", [False, True])
-async def test_both_files_survive_garbage_collection_by_old_and_new_versions(
-    tmp_path: Path, blocks_first: bool
-) -> None:
-    """Older depots delete blobs that are more than a day old and not in the `packages` table."""
+async def test_both_files_survive_garbage_collection(tmp_path: Path, blocks_first: bool) -> None:
     async with open_uploader(tmp_path) as uploader:
         tar, blocks = artifact(tmp_path), artifact(tmp_path, blocks=True)
         for package in (blocks, tar) if blocks_first else (tar, blocks):
             await uploader.publish(package)
-        # Apply the old rule about 3.5 days (3e5 seconds) from now. The `packages` table lists only
-        # the tar file, so the other file must not look old even then.
-        referenced = {tar.checksum}
-        removed = [
-            blob
-            for blob in uploader.store.blobs.list_blobs(now_us() / 1e6 + 3e5)
-            if blob.age_s > limits.ORPHAN_AGE_S and blob.checksum not in referenced
-        ]
-        assert removed == []
-        # The current version keeps that file even if it does look old.
+        # The file in Stead's format is kept even if it looks old.
         os.utime(
             uploader.store.directory / "blobs" / blocks.checksum[:2] / blocks.checksum, (1000, 1000)
         )

@@ -4,13 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.fleet.apply import run_plan
 from stead.fleet.electors import choose_instances, explain_delay, plan_electors
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.plan import FleetPlan
 from stead.fleet.ring import RingState
-from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts
@@ -93,15 +90,3 @@ def test_the_earlier_electors_stay_until_all_listed_ones_have_joined():
 def test_an_empty_list_withdraws_the_declared_electors():
     result = plan("ab", current="ab", declared="ab", electors=[])
     assert (result.electors, len(result.steps)) == ({}, 1)
-
-
-def test_a_supervisor_that_would_ignore_the_electors_is_refused():
-    fleet_plan = SimpleNamespace(
-        steps=plan("abc", current="ab").steps,
-        state=SimpleNamespace(fleet=SimpleNamespace(format=1)),
-        secrets=SimpleNamespace(obstacles=[], rotations=[]),
-    )
-    fleet_plan.needs_revision = FleetPlan.needs_revision.fget(fleet_plan)
-    assert not plan("ab", current="ab").steps
-    with pytest.raises(ConflictError):
-        run_plan(ring=None, plan=fleet_plan, options=None)  # It must refuse before any request.

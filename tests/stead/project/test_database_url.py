@@ -14,8 +14,6 @@ from steadlib.errors import ErrorCode, SteadError
 @pytest.mark.parametrize(
     ("code", "pending", "was_ready", "is_complete"),
     [
-        # Old hosts that cannot confirm the change are tolerated.
-        (ErrorCode.CHANGE_UNCONFIRMED, 0, True, True),
         (ErrorCode.CHANGE_UNCONFIRMED, 1, True, None),
         # An application that was already failing is tolerated.
         (ErrorCode.CHANGE_FAILED, 0, False, False),

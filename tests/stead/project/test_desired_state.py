@@ -65,24 +65,6 @@ def test_hosts_are_updated_together_only_if_all_support_overlap() -> None:
     )
 
 
-@pytest.mark.parametrize(("period", "sent"), [("10s", 10), ("100s", 100), ("150s", 75), ("4m", 72)])
-def test_health_check_period_is_capped_for_hosts_that_cannot_count_warm_up(
-    period: str, sent: int
-) -> None:
-    """Older hosts run the period after the warm-up, which itself takes 70% of the period.
-
-    Both must fit into 180 s, or into the period if that is longer: 180 - 105 = 75 s for "150s", and
-    240 - 168 = 72 s for "4m".
-    """
-    project = Project(name="s", domains=("s.org",), health_check_period=period)
-    assert desired_state.choose_rollout_options(
-        project, overlaps=[True], can_count_warm_up=False
-    ) == {
-        "max_unavailable": "1",
-        "min_healthy_time": f"{sent}.000s",
-    }
-
-
 def test_overlap_requires_restart_or_newer_release_with_same_user() -> None:
     current = Package(ident="s/s/2.0/20260101000000", overlap=True, user="hab")
     newer = replace(current, ident="s/s/2.0/20260102000000")

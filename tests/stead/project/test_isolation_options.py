@@ -4,8 +4,6 @@ An isolated service runs as its own user, and its port is closed except to the n
 `publish`. A `Record` holds the options of the previous deployment.
 """
 
-from contextlib import nullcontext
-
 import pytest
 
 from stead.environments import PRODUCTION
@@ -108,16 +106,16 @@ def test_no_port_closes_before_the_rollout_has_succeeded(old, new, sources) -> N
 
 
 @pytest.mark.parametrize("isolate", [False, True])
-def test_an_older_client_cannot_deploy_an_isolated_project(isolate, tmp_path, monkeypatch) -> None:
+def test_a_client_that_is_too_old_cannot_deploy(isolate, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(projects, "PROJECTS_DIR", str(tmp_path))
     record = Record(options=format_options(build_options(read_project(""), isolate=isolate)))
     # The current client can both create and overwrite the record.
     for _ in range(2):
         projects.save_record(SaveRecord("shop", to_plain(record)))
     # An older client sends a record that lacks the newer fields.
-    with pytest.raises(ConflictError) if isolate else nullcontext():
+    with pytest.raises(ConflictError):
         projects.save_record(SaveRecord("shop", {"revision": 7, "options": record.options}))
-    assert projects.load_record("shop").revision == (0 if isolate else 7)
+    assert projects.load_record("shop").revision == 0
 
 
 @pytest.mark.parametrize(("old", "new"), [("", ROLE), (ROLE, ""), (ROLE, ROLE.replace("=", "-"))])

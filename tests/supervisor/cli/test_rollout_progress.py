@@ -63,13 +63,6 @@ def test_events_that_need_attention_are_printed_immediately(capsys):
     ]
 
 
-def test_plain_text_progress_from_an_older_supervisor_is_shortened(capsys):
-    with show_progress() as show:
-        show("rolling: web1 is switching: draining: 1 s")
-        show("rolling: web1 is switching: health-check period")
-    assert capsys.readouterr().err == "web1: updating\n"
-
-
 def test_a_long_wait_is_explained(monkeypatch):
     lines, has_printed = [], threading.Event()
     monkeypatch.setattr(rollout_progress, "REMINDER_DELAY_S", 0)

@@ -50,6 +50,7 @@ def supervisor(root, monkeypatch):
     clock = SimpleNamespace(sleep=sleep, monotonic=lambda: state.now_s)
     monkeypatch.setattr(svc, "time", clock, raising=False)
     monkeypatch.setattr(svc, "send", send)
+    monkeypatch.setattr(svc, "require_supported_supervisor", lambda _: None)
     return state
 
 

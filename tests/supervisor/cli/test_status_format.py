@@ -177,6 +177,7 @@ ROWS = [
         health="unknown",
         pid=None,
         because=f"{CRASH_REASON}; last lines: {' | '.join(LAST_LINES)}; degraded: no redis",
+        summary=CRASH_REASON,
         last_lines=LAST_LINES,
         degraded="no redis",
         failures=5,

@@ -45,7 +45,12 @@ def make_not_found_response(name: str) -> HostResponse:
     """Return the response of a host on which the service is not loaded."""
 
     def fail() -> int:
-        raise NotFoundError(f"service {name}", "is not loaded")
+        raise NotFoundError(
+            f"service {name}",
+            "is not loaded",
+            error_code=ErrorCode.SERVICE_NOT_LOADED,
+            service=name,
+        )
 
     return collect_response("web-1", fail)
 

@@ -14,6 +14,7 @@ import stead
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import to_plain
 from supervisor.base.control.messages import Request
+from supervisor.cli.host import sup
 from supervisor.cli.load_options import LOAD_OPTIONS
 from supervisor.cli.sections import get_parameter_names
 from supervisor.cli.services import svc
@@ -40,6 +41,7 @@ def test_data_notice_is_printed_as_a_warning(
     )
     row: dict[str, Any] = {"service": "web", "state": "ready", "because": "healthy", "data": notice}
     monkeypatch.setattr(svc, "send", lambda _, request: request.read_reply(row))
+    monkeypatch.setattr(svc, "require_supported_supervisor", lambda _: None)
     result = CliRunner().invoke(
         stead.load("svc load"), ["me/web", *options], catch_exceptions=False
     )
@@ -82,7 +84,8 @@ def test_service_commands_accept_wait_and_no_wait(
         )
 
     group, name, *rest = command.split()
-    monkeypatch.setattr(f"supervisor.cli.{group}.send", send)
+    monkeypatch.setattr(svc if group == "svc" else sup, "send", send)
+    monkeypatch.setattr(svc, "require_supported_supervisor", lambda _: None)
     result = CliRunner().invoke(
         stead.load(f"{group} {name}"), [*rest, *options], catch_exceptions=False
     )

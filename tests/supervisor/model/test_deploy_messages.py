@@ -17,15 +17,6 @@ OLD_REPLY = {
 }
 
 
-def test_missing_fields_are_derived_from_an_old_reply() -> None:
-    rollout = GetRollout.read_reply(OLD_REPLY)
-    assert (rollout.from_release, rollout.desired_release, rollout.is_manual_rollback) == (
-        "",
-        RELEASE,
-        True,
-    )
-
-
 def test_text_is_ignored_if_the_reply_has_the_fields() -> None:
     rollout = GetRollout.read_reply(
         {**OLD_REPLY, "from_release": RELEASE, "desired_release": "", "is_manual_rollback": False}
@@ -45,9 +36,7 @@ def test_group_without_a_rollout_omits_the_rollout_keys() -> None:
 
 
 def test_readers_of_a_secret_are_recognized_by_id() -> None:
-    """Older versions send no `members`, so the ID prefix in `hosts` is used instead."""
     member = "ab" * 16
-    assert StoredSecret("key", hosts=["h1 (abababab)"], by="ann").is_readable_by(member)
     assert StoredSecret("key", hosts=["any words"], by="ann", members=[member]).is_readable_by(
         member
     )

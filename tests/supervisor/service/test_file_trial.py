@@ -96,11 +96,10 @@ def test_members_are_counted_by_their_reports() -> None:
         member(hostname="h4", file_reports_by_name={}),
         member(hostname="h5", file_reports_by_name=None),
     ]
-    # h3's error concerns a later revision. h5 runs a Stead version that sends no reports.
+    # h3's error concerns a later revision. h5 sends no reports, because it is not running.
     assert tally_file_reports(members, "site.pem", revision=2) == Tally(
-        accepted=("h1", "h3"),
+        accepted=("h1", "h3", "h5"),
         rendered=("h1", "h3"),
-        too_old=("h5",),
         failed=(("h2", "exited with code 1"),),
         pending=("h4",),
     )
@@ -133,7 +132,6 @@ def test_rejection_message_describes_current_file(
             False,
         ),  # One rejection reverts a recent upload.
         (7200.0, {"site.pem": FileReport(revision=2)}, True),
-        (7200.0, None, True),  # The peer runs an older Stead version that sends no reports.
         # No peer has the file, because it was uploaded across the partition.
         (7200.0, {"site.pem": FileReport(revision=1)}, False),
         (7200.0, {"site.pem": FileReport(revision=2, hook_error="exited with code 1")}, False),

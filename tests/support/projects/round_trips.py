@@ -60,7 +60,7 @@ def trace_round_trips():
     CHAIN.set(())
     with ExitStack() as stack:
         stack.enter_context(patch("stead.hosts.host.ThreadPoolExecutor", BranchingPool))
-        for owner, name in ((Agent, "_exchange"), (Ssh, "start"), (Ssh, "_probe")):
+        for owner, name in ((Agent, "call"), (Ssh, "start"), (Ssh, "_probe")):
             stack.enter_context(record_calls(owner, name))
         yield CHAIN.get
 

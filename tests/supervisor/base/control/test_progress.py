@@ -9,9 +9,7 @@ import pytest
 from supervisor.base.control.client import ProgressCallback, send_raw
 from supervisor.base.control.progress import (
     Progress,
-    ProgressEvent,
     RolloutEvent,
-    WarningEvent,
     decode_progress,
     get_event,
 )
@@ -47,25 +45,3 @@ async def test_events_survive_unredaction_and_the_control_socket(tmp_path: Path)
 def test_invalid_event_falls_back_to_plain_text(event: object) -> None:
     message = decode_progress({"say": "text", "event": event})
     assert (message, get_event(message)) == ("text", None)
-
-
-@pytest.mark.parametrize(
-    ("text", "event"),
-    [
-        (
-            "rolling: h1 is switching: health-check period",
-            switching(reason="health-check period", in_health_check=True),
-        ),
-        ("rolling: h1 is switching: draining: 1 s", switching(reason="draining: 1 s")),
-        (
-            "preparing: h2 was stopped 20 s ago (stead deploy skip a.b h2 goes on without it)",
-            RolloutEvent(state="preparing", can_skip=True),
-        ),
-        ("turning back: it failed on h1", RolloutEvent(state="turning back")),
-        ("warning: no service is in group a.b yet", WarningEvent()),
-        # This text matches no event.
-        ("web: restart: its files have changed", None),
-    ],
-)
-def test_text_of_an_old_supervisor_becomes_an_event(text: str, event: ProgressEvent | None) -> None:
-    assert get_event(text) == event

@@ -12,7 +12,6 @@ from dataclasses import replace
 import pytest
 
 from hart.root import Root
-from steadlib.wire import encode
 from supervisor.features.events import recorder
 from supervisor.features.events.core.cli_commands import format_cli_command
 from supervisor.features.events.core.selection import EntryFilter, folded
@@ -300,13 +299,9 @@ def test_misspelled_name_is_reported_and_unloaded_service_keeps_events(tmp_path)
         ("rollout", "to 2/1 began: aborted yesterday", EntryCode.INFO),
     ],
 )
-def test_event_code_is_inferred_from_text_only_for_old_releases(kind, text, code):
-    # Old releases stored and published entries without a code.
+def test_event_code_is_inferred_from_text_only_for_stored_entries_without_one(kind, text, code):
+    # Old releases stored entries without a code.
     assert parse(json.dumps({"at": 1, "kind": kind, "text": text}).encode()).code == code
-    assert (
-        own_entries.decode_entries(encode({"rows": [["id", 1, kind, "", text, ""]]}))[0].code
-        == code
-    )
 
     # Current entries keep their own code, which is INFO by default. They are listed newest first.
     published = own_entries.OwnEntries()

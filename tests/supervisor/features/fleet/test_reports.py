@@ -137,16 +137,6 @@ def test_a_listed_host_keeps_its_roles_after_it_has_departed():
     assert (host.roles, host.is_reachable) == (["db", "web"], False)
 
 
-def test_a_host_that_publishes_only_other_facts_is_too_old():
-    assert not list_hosts(ME, REPORT, name="host")[0].is_supported
-
-
-@pytest.mark.parametrize(("document", "is_supported"), [(FIRST_DOCUMENT, True), (DOCUMENT, False)])
-def test_a_host_is_too_old_for_a_format_that_it_cannot_read(document, is_supported):
-    (host,) = list_hosts(ME, replace(REPORT, format=1), document=document)
-    assert host.is_supported is is_supported
-
-
 def test_a_stored_rejection_needs_no_report_and_ends_with_format_1():
     changes = {"web": SpecChange("web@new", WEB.spec, rejection="crash")}
     records = make_record_store()

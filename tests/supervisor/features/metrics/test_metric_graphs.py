@@ -65,7 +65,7 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
         if len(queried_hosts) == 1:
             permissions.get_required_role(
                 call["request"], {}
-            )  # Raise the error of an older version that lacks this command.
+            )  # Raise the error of a host that lacks this command.
         if len(queried_hosts) == 2:
             raise UnavailableError(member.display_name, "refused the connection")
         window = {"span": "hour", "from": "2026-01-01T00:00:00Z", "step_s": 60}
@@ -91,7 +91,7 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
         # Two of the 16 queried hosts fail, and each of the others reports 1 KiB.
         assert "Sum of 14 of 19 reachable members" in text
         assert find_graph_labels(text)[0].startswith("Memory over the last hour: 14 KiB")
-        assert f"from {queried_hosts[0]}: this version of Stead does not record metrics" in text
+        assert f"from {queried_hosts[0]}: cannot be run remotely" in text
         assert f"from {queried_hosts[1]}: refused the connection" in text
 
 

@@ -19,12 +19,11 @@ from steadlib.errors import ConflictError, DeniedError, LimitError, ServiceError
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.features.restore.core.document import RESTORE_KEY
 from supervisor.features.restore.core.plan import CurrentGroup, GroupAction, GroupPlan
 from supervisor.features.restore.difference import find_secrets_obstacle
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.features.restore.recorder import read_history
-from supervisor.gossip.messages import MemberHealth, Record, RecordVersion
+from supervisor.gossip.messages import Record
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.rollouts.restore_histories import run_random_restores
 from tests.support.rollouts.restoring_supervisor import (
@@ -488,13 +487,3 @@ def test_restore_stops_if_a_restored_group_is_changed_again(env: RestoreHarness)
     with pytest.raises(ServiceError, match=r"bob@.* changed api.default after it was restored"):
         env.host.send_command("deploy restore status", wait_s=60)
     assert get_releases(env) == (3, 2)
-
-
-def test_another_host_takes_over_the_restore_from_a_downgraded_host(env: RestoreHarness) -> None:
-    """The driver is the host that advances a restore, normally the record's author.
-
-    Here, the author is alive but does not announce support for restores.
-    """
-    host, record = env.host.internals, Record(RESTORE_KEY, RecordVersion(1, 0), bytes(32), b"", b"")
-    with patch.object(host.ring, "get_member_health", return_value=MemberHealth.ALIVE):
-        assert RestoreDriver(host)._is_driver(record)

@@ -10,10 +10,9 @@ from typing import Any, cast
 import pytest
 
 from hart.ident import Ident
-from hart.toml import loads
 from supervisor.base.journal.writer import Journal
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
-from supervisor.model.storage.record import ChannelHead, RunRecord, ServiceRecord, read_record
+from supervisor.model.storage.record import ChannelHead, RunRecord, ServiceRecord
 from supervisor.model.storage.record_store import RecordStore
 from tests.support.waiting import until_async
 
@@ -123,36 +122,6 @@ def test_channel_head_is_written_only_when_it_changes(tmp_path: Path) -> None:
     assert records.channel_head is None
 
 
-def test_digests_are_recorded_for_both_old_and_new_stead_versions(tmp_path: Path) -> None:
-    """After an upgrade, Stead may render the same values to a file with a different digest.
-
-    An older version compares the stored `applied` digests and restarts the service for any
-    difference, so they must stay unchanged in case of a downgrade.
-    """
-    records = RecordStore(tmp_path, cast(Journal, FakeJournal()), "web")
-    records.save(applied={"hooks/run": "old", "config/a": "a"})
-    records.record_rerendered_digests({"hooks/run": "new", "config/a": "a"})
-
-    def read_digests() -> tuple[Any, Any]:
-        """Return the digests as an older version and as this version read them."""
-        return loads((tmp_path / "web.toml").read_text(), thing="it")["applied"], read_record(
-            tmp_path, "web"
-        ).run.applied
-
-    assert read_digests() == (
-        {"hooks/run": "old", "config/a": "a"},
-        {"hooks/run": "new", "config/a": "a"},
-    )
-    records.record_rerendered_digests({"hooks/run": "newer", "config/a": "a"})
-    assert read_digests() == (
-        {"hooks/run": "old", "config/a": "a"},
-        {"hooks/run": "newer", "config/a": "a"},
-    )
-    # A real change to a file is visible to both versions.
-    records.save(applied={"hooks/run": "newer", "config/a": "b"})
-    assert read_digests() == (
-        {"hooks/run": "old", "config/a": "b"},
-        {"hooks/run": "newer", "config/a": "b"},
-    )
-    records.save(applied={"hooks/run": "changed", "config/a": "b"})
-    assert read_digests() == ({"hooks/run": "changed", "config/a": "b"},) * 2
+def test_stored_renewed_digests_replace_the_applied_ones() -> None:
+    table = {"applied": {"hooks/run": "old", "config/a": "a"}, "renewed": {"hooks/run": "new"}}
+    assert RunRecord.parse(table).applied == {"hooks/run": "new", "config/a": "a"}

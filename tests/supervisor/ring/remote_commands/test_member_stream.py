@@ -89,7 +89,7 @@ async def test_member_with_another_key_is_reported_as_unavailable() -> None:
         asyncio.timeout(DEADLINE_S),
         serving_member(fail_if_called, Keyring("prod", b"o" * 32)) as (peer, disconnected),
     ):
-        with pytest.raises(UnavailableError, match="does not accept remote commands"):
+        with pytest.raises(UnavailableError, match="without accepting the command"):
             await run_on_member(peer, lambda: KEYS, {}, print)
         await disconnected.wait()
 

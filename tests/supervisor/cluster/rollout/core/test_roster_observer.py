@@ -129,7 +129,7 @@ def test_a_member_that_is_too_old_is_named_and_prevents_a_rollout(
     add_fake_members(host.internals, count=2, services=1)
     set_first_host_version(host, "0.4.0")
     host.load("t/app-0", strategy="rolling")
-    assert "web-0 runs Stead 0.4.0" in host.stead("ring", "status").stdout
+    assert "Stead 0.4.0" in host.stead("ring", "status").stdout
     monkeypatch.setattr(
         doctor_probes.client,
         "send_raw",

@@ -143,15 +143,12 @@ def test_rollout_rejected_by_all_members_reports_the_reason() -> None:
 
 @pytest.mark.parametrize(
     ("reason", "in_period", "expected"),
-    [("any words", True, True), ("any words", False, False), ("health-check period", False, True)],
+    [("any words", True, True), ("any words", False, False)],
 )
-def test_event_reports_the_health_check_period_of_new_and_old_members(
+def test_event_reports_the_health_check_period(
     reason: str, in_period: bool, expected: bool
 ) -> None:
-    """A current Stead version sets a flag. An older one is recognized by the text of its reason.
-
-    `updating` maps each updating host to its position in the rollout.
-    """
+    """`updating` maps each updating host to its position in the rollout."""
     sent = replace(report(RolloutStep.SWITCHING), reason=reason, in_health_check_period=in_period)
     observed = view(MemberReport.parse(sent.body(), "report"), PREPARED, PREPARED)
     event = build_event(ROLLOUT, observed, assess_rollout(ROLLOUT, observed, stalled_s=0.0))

@@ -1,7 +1,6 @@
 """Tests of comparing a host's capabilities with the requirements of its services."""
 
 import pytest
-from msgspec.structs import replace
 
 from supervisor.base.finding import FindingLevel
 from supervisor.features.doctor.capabilities.messages import HostCapabilities
@@ -24,9 +23,7 @@ NO_CGROUPS = dict.fromkeys(("pids", "memory", "cpu"), "no cgroups")
         ({"missing_limits": NO_CGROUPS, "reserves_memory": False}, {}, []),
         # One finding is for the reservation, and one for the service's limit.
         ({"missing_limits": NO_CGROUPS}, {"services": [LIMITED]}, ["limits", "limits"]),
-        ({}, {"services": [LIMITED]}, ["limits"]),  # The host is too old to report anything.
-        # A missing process limit alone is not reported.
-        ({}, {"services": [replace(WEB, less=["no pids limit: no cgroups"])]}, []),
+        ({}, {"services": [LIMITED]}, ["limits"]),
         ({"services_outside_reserve": ["web"]}, {"services": [WEB]}, ["limits"]),
         ({"services_outside_reserve": ["web"], "reserves_memory": False}, {"services": [WEB]}, []),
         # Under SELinux, systemd cannot start a program labeled default_t.
