@@ -26,29 +26,24 @@ from hart.closure import environment, merge_tdeps, runtime_environment, runtime_
 from hart.ident import Ident
 from hart.root import DEFAULT_ROOT, Root
 from hart.target import Target
-from steadlib.compat.former_paths import make_forwarding_getattr
 from steadlib.errors import FormatError, LimitError, NotFoundError
 from steadlib.files import get_mode, translate_os_errors
 from steadlib.limits import METAFILE_MAX, METAFILES_MAX
 
-__all__ = [  # noqa: RUF022
+__all__ = [
     "INDEXED",
     "METAFILES",
     "Metadata",
+    "environment",
+    "merge_tdeps",
     "parse",
     "read",
     "render",
     "reroot",
-    # see `__getattr__`
-    "environment",
-    "files_list",  # noqa: F822
-    "merge_tdeps",
     "runtime_environment",
     "runtime_path",
     "transitive",
 ]
-# Re-export the names of hart.file_list, which is imported on first use.
-__getattr__ = make_forwarding_getattr("hart.file_list")
 
 # These tables map metafile names to Metadata attributes, grouped by the format of the value.
 # IDENTS has one ident per line, PATHS a colon-separated list, VALUES `key=value` lines, and LISTS
@@ -159,8 +154,7 @@ class Metadata:
     bundle: str | None = None
     build_root: str | None = None  # None means /hab.
     relocatable: bool = False
-    # Whether installing under another root rewrites files (see installed/relocation.py). Older
-    # versions of Stead treat such a package as not relocatable.
+    # Whether installing under another root rewrites files (see installed/relocation.py).
     has_relocations: bool = False
     rewrites_root: bool = False  # The same, for files that also name other packages or services.
     strict_templates: bool = False

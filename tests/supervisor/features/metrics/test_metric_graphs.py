@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from steadlib.errors import ErrorCode, UnavailableError, UsageError
+from steadlib.errors import UnavailableError
 from supervisor.base import clock
-from supervisor.features.metrics.graphs import QUERIED_HOSTS_MAX, is_unknown_command
+from supervisor.features.metrics.graphs import QUERIED_HOSTS_MAX
 from supervisor.features.metrics.store import add_sample
 from supervisor.gossip.membership.members import RingMember
 from supervisor.ring.remote_commands import control, permissions
@@ -65,7 +65,7 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
         if len(queried_hosts) == 1:
             permissions.get_required_role(
                 call["request"], {}
-            )  # Raise the error of an older version that lacks this command.
+            )  # Raise the error of a host that lacks this command.
         if len(queried_hosts) == 2:
             raise UnavailableError(member.display_name, "refused the connection")
         window = {"span": "hour", "from": "2026-01-01T00:00:00Z", "step_s": 60}
@@ -91,7 +91,7 @@ async def test_group_page_queries_a_limited_number_of_hosts_once_and_lists_failu
         # Two of the 16 queried hosts fail, and each of the others reports 1 KiB.
         assert "Sum of 14 of 19 reachable members" in text
         assert find_graph_labels(text)[0].startswith("Memory over the last hour: 14 KiB")
-        assert f"from {queried_hosts[0]}: this version of Stead does not record metrics" in text
+        assert f"from {queried_hosts[0]}: cannot be run remotely" in text
         assert f"from {queried_hosts[1]}: refused the connection" in text
 
 
@@ -109,11 +109,3 @@ async def test_page_of_a_service_with_an_unreadable_spec_has_no_graphs(
         assert "is not TOML" in await fetch_page(
             gateway, create_operator_token(host), f"/hosts/{host.sys.member_id}"
         )
-
-
-async def test_an_unknown_command_is_recognized_by_its_code_or_by_the_text_of_an_old_host() -> None:
-    assert is_unknown_command(
-        UsageError("reworded", "", error_code=ErrorCode.UNKNOWN_COMMAND), "figures"
-    )
-    assert is_unknown_command(UsageError("figures", "cannot be given from another host"), "figures")
-    assert not is_unknown_command(UsageError("span year", "is not kept"), "figures")
