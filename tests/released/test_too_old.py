@@ -11,7 +11,7 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from hart.target import host_target
-from steadlib.errors import ConflictError, FormatError, ServiceError
+from steadlib.errors import EXIT_DIFFERS, ConflictError, FormatError, ServiceError
 from tests.support.released.locked_hosts import CURRENT, Installations, Machine
 from tests.support.released.releases import PREVIOUS, STEAD, TOO_OLD
 from tests.support.ring.operator_keys import OperatorAccounts
@@ -93,16 +93,23 @@ def test_a_member_keeps_serving_and_is_named_until_its_upgrade(launch, tmp_path,
     old.until_serving("web", "changed")
 
 
-def test_a_fleet_names_a_member_that_joins_later(launch, tmp_path):
+def test_a_fleet_names_a_host_that_returns_with_the_old_version(launch, tmp_path):
     new = launch("new", CURRENT)
+    old = launch("old", PREVIOUS, peer=new)
+    new.host.until("both have joined", lambda: "old" in new.run("ring", "members"))
     file = tmp_path / "fleet.toml"
-    file.write_text(FILE.partition("config.")[0])
+    text = FILE.partition("config.")[0].replace("new =", 'old = ["web"], new =')
+    file.write_text(text.replace("roles =", "disposable-data = true, roles ="))
     new.run("apply", file, "--yes", "--wait=0")
-    launch("old", TOO_OLD, peer=new)
+    old.until_serving("web", "first")
+    pid = old.host.service_status("web")["pid"]
+    old.switch(TOO_OLD)
     new.host.until(
-        "the status names the member",
+        "the status names the host",
         lambda: "older than 0.5.0" in new.run("fleet", "status", "--json"),
     )
+    new.run("fleet", "status", "--check", code=EXIT_DIFFERS)
+    assert old.host.service_status("web")["pid"] == pid
 
 
 def test_a_supervisor_is_neither_changed_nor_upgraded(launch, tmp_path, pythons):
