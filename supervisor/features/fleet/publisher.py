@@ -40,6 +40,7 @@ from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.features.fleet.core.document import Content, encode_document, revise
+from supervisor.features.fleet.core.releases import GroupState, list_candidates
 from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup
@@ -134,7 +135,7 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
     if not publication.is_unchanged:
         require_planned_state(view, request, publication)
     revision = choose_revision(view, request.declaration)
-    content = await publication.build_content(revision, list_releases(request, groups))
+    content = await publication.build_content(revision, list_releases(view, request, groups))
     body = encode_body(replace(content, permits=signed), request)
     try:
         await host.ring.put(
@@ -199,11 +200,24 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
 
 
 def list_releases(
-    request: PublishFleet, groups: Mapping[str, WantedGroup]
+    view: FleetView, request: PublishFleet, groups: Mapping[str, WantedGroup]
 ) -> dict[str, str | None]:
-    """Return the release that the client has chosen for each group, or None."""
+    """Return each group's release: the client's choice, or this host's if it has made none."""
     requests = request.groups or {}
-    return {name: requests[name].release if name in requests else None for name in groups}
+    return {
+        name: requests[name].release if name in requests else choose_release(view, item)
+        for name, item in groups.items()
+    }
+
+
+def choose_release(view: FleetView, wanted: WantedGroup) -> str | None:
+    """Return the release to roll out, or None to leave that to the group's hosts."""
+    if wanted.spec is None:
+        return None
+    state = GroupState(release=None, spec=wanted.spec, config=wanted.config)
+    history = view.states.read_history(wanted.group)
+    release = list_candidates(state, history, does_newest_need_edit=False)[0]
+    return str(release) if release.is_full or history[-1].release is not None else None
 
 
 def require_planned_state(view: FleetView, request: PublishFleet, publication: Publication) -> None:
