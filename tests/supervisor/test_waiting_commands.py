@@ -10,7 +10,6 @@ import pytest
 from stead.cli import index
 from stead.hosts import reboot
 from steadlib.errors import ServiceError, SteadError
-from supervisor.api.commands.handlers import HANDLERS
 from supervisor.cli.host import host_file
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.model.messages.service_status import ServiceRow
@@ -312,14 +311,6 @@ def test_parallel_applies_conflict_only_if_they_differ(
     monkeypatch.setattr(host_file, "build_plan", plan_too_slowly)
     assert apply(host, "new").returncode == exit_code
     assert host.internals.group_configs.current_version(GROUP) == 1
-
-
-def test_apply_works_with_an_older_supervisor(fleet, monkeypatch):
-    monkeypatch.delitem(HANDLERS, "outcome")
-    host = fleet.add_host()
-    for word in ("good", "new"):
-        assert apply(host, word).returncode == 0
-        assert host.serves(word=word)
 
 
 @pytest.mark.parametrize("is_applied_first", [False, True])

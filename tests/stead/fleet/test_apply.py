@@ -218,7 +218,7 @@ def test_a_stored_member_id_does_not_make_a_reader(fleet):
     host, stranger = fleet.hosts[0], add_host(fleet)
     declaration = host.send_command("fleet state")["declaration"]
     declaration["hosts"]["h4"] = {"roles": ["web"], "member_id": stranger.internals.sys.member_id}
-    host.send_command("fleet publish", declaration=declaration, expected_revision=1)
+    host.send_command("fleet publish", declaration=declaration, expected_revision=1, groups={})
     text = WITH_H3.replace("h3", "h4")
     apply(fleet, text, "--yes", code=8)
     add_host(fleet)

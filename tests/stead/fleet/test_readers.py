@@ -153,7 +153,7 @@ def test_a_published_role_alone_makes_no_reader(fleet, environ):
     refuse(fleet, FILE + ON_BOTH, 8, "--yes", on=("--on", "h1"))
     declaration = h1.send_command("fleet state")["declaration"]
     declaration["hosts"]["h2"]["roles"] = ["web"]
-    h1.send_command("fleet publish", declaration=declaration, expected_revision=1)
+    h1.send_command("fleet publish", declaration=declaration, expected_revision=1, groups={})
     consent = {"group": GROUP, "member_ids": [h2.internals.sys.member_id], "keys": ["password"]}
     with pytest.raises(DeniedError):
         h1.send_command("fleet secret consent", **consent, unprivileged=False)

@@ -9,10 +9,9 @@ from msgspec.structs import replace
 from hart.keys.format import generate_signing_pair
 from steadlib.errors import ConflictError, DeniedError, ErrorCode, ServiceError, UnavailableError
 from supervisor.cli.options import sign_locally
-from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.lock.scopes import FLEET_KEY
+from tests.support.errors import raises_error
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import BudgetChecker
 from tests.support.sim.fleet.commands import configure, list_conflicts, list_incidents, run
@@ -119,15 +118,21 @@ def test_a_lost_host_that_has_left_the_file_is_not_awaited(fleet):
     assert apply(first, declare([first])) == 2
 
 
-def test_unreachable_and_older_hosts_are_named(fleet, monkeypatch):
-    first, absent, older = hosts = fleet.add_hosts(3)
+def test_a_client_that_is_too_old_publishes_nothing(fleet):
+    (host,) = hosts = fleet.add_hosts(1)
+    with raises_error("version_too_old"):
+        publish(host, declare(hosts), groups=None)
+    assert read_state(host).revision == 0
+
+
+def test_unreachable_hosts_are_named(fleet):
+    first, absent, _ = hosts = fleet.add_hosts(3)
     declaration = declare(hosts)
-    monkeypatch.setattr(older.internals.parts[Converger], "facts", dict)
     fleet.wait(5)
     absent.power_off()
     with pytest.raises(UnavailableError) as caught:
         apply(first, declaration)
-    assert (caught.value.data["unreachable"], caught.value.data["too_old"]) == (["h2"], ["h3"])
+    assert caught.value.data["unreachable"] == ["h2"]
     absent.power_on()
     fleet.until("the host catches up", absent.serves)
 
@@ -432,27 +437,6 @@ def test_a_service_that_cannot_be_installed_is_an_incident_until_it_is_removed(f
     fleet.until("an incident opens", lambda: list_incidents(host), within_s=400)
     publish(host, declare())
     fleet.until("the incident closes", lambda: not list_incidents(host))
-
-
-def test_only_the_first_apply_of_an_older_client_watches_a_good_configuration(fleet):
-    (host,) = start(fleet, 1)
-    configure(host, 'word = "second"')
-    declaration = replace(declare(), config_versions={"web.default": 2})
-    for is_watched in (True, False):
-        began_at = fleet.now
-        apply(host, declaration, groups=None)
-        assert (fleet.now - began_at >= TRIAL_S) is is_watched
-
-
-@pytest.mark.parametrize("strategy", ["none", "rolling"])
-def test_every_apply_of_an_older_client_reports_a_rolled_back_configuration(fleet, strategy):
-    (host,) = start(fleet, 1, update_strategy=strategy)
-    configure(host, "crash = true")
-    declaration = replace(declare(update_strategy=strategy), config_versions={"web.default": 2})
-    for _ in range(2):
-        with pytest.raises(ServiceError):
-            apply(host, declaration, groups=None)
-        fleet.wait(30)
 
 
 @pytest.mark.parametrize("successor", ["unknown", "off", "unclaimed", "installing"])
