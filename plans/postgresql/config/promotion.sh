@@ -142,8 +142,9 @@ permit_loss() {
   if [ -e "$var/accept-data-loss" ]; then
     replay_archive || echo "warning: the archived log was not replayed"
   elif is_recovering; then
-    replay_archive || withhold_promotion "it has not replayed the archived log yet" \
-      "wait, or repair the access to the backups. To do without their commits, run: $override"
+    replay_archive && return
+    cause=$(cat "$var/archived-wal/FAILED" 2>/dev/null || echo "wait until it is fetched")
+    withhold_promotion "it has not replayed the archived log: $cause" "to do without its commits, run: $override"
   elif [ -n "${GROUP_HANDOVER_TERM:-}" ]; then
     decline "it may lack the last commits of the former leader, which has not failed" \
       "wait until that member is elected again, and start it if it is stopped. To give up those commits, run: $override"

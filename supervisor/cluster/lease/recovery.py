@@ -74,7 +74,7 @@ def describe_loss(leases: Leases, group: ServiceGroup, plan: RecoveryPlan) -> li
     for member in filter(reachable.__contains__, list_group_hosts(leases, group)):
         name = leases.get_member_name(member)
         if note.permits(member):
-            lines.append(f"{name} was following the leader until it lost contact")
+            lines.append(f"{name} lacks only the writes since it last had contact with the leader")
         else:
             since = clock.format_timestamp(note.written_at)
             lines.append(f"{name} has not been following the leader since {since} or earlier")

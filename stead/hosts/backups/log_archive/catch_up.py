@@ -42,6 +42,9 @@ def fetch_missing_log(
     commits that the standby cannot reach.
     """
     entries = repository.list_entries()
+    if any(entry.generation > generation for entry in entries):
+        cause = "continues from a restore or an upgrade that this server has missed"
+        raise ConflictError(SUBJECT, cause, next="stead restore --service postgresql --at latest")
     start = read_replayed_position(standby)
     pieces = list_pieces_from(entries, generation, start.lsn // SEGMENT_SIZE)
     if not pieces:

@@ -3,7 +3,8 @@
 A service that had data never starts empty, or with outdated data, unless an operator accepts that.
 A new instance gets the data from a live member if there is one, and otherwise from a backup.
 
-- A *generation* is one line of the data. Each restore or move begins a later one.
+- A *generation* is one line of the data. Each restore or move begins a later one. So does the sole
+  survivor of a group after a confirmed loss, because a lost host may have begun one unnoticed.
 - A *holder* is another host that has the latest generation.
 - Data is *staged* next to the data directory, and then *switched* in. Replaced data is kept.
 - A group's data is *replicated* if its members copy it from their leader by themselves. The
@@ -170,6 +171,12 @@ def is_outdated(seen: Situation) -> bool:
     if seen.is_running or seen.is_replicated:
         return False
     return seen.is_unmarked or seen.source is not None
+
+
+def is_sole_survivor(seen: Situation) -> bool:
+    """Return whether this host leads a replicated group whose other holders are unreachable."""
+    is_leading = seen.is_running and seen.leader in (Leader.THIS_HOST, Leader.FOUNDER)
+    return seen.is_replicated and is_leading and not seen.reachable_holders
 
 
 def is_emptied(seen: Situation) -> bool:

@@ -39,6 +39,7 @@ from supervisor.features.fleet.core.data_states import (
     Verdict,
     decide,
     is_emptied,
+    is_sole_survivor,
 )
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.features.fleet.data import checkpoints, observer
@@ -96,6 +97,7 @@ class ServiceData:
         self._stop_requested_at = -inf
         # A reverted host starts its supervisor anew, so one comparison with the backups suffices.
         self._is_compared = False
+        self._known_in_recovery: Generation | None = None  # Set during `stead lease recover`.
 
     @property
     def service(self) -> Service | None:
@@ -259,10 +261,30 @@ class ServiceData:
             self._carry_out(view, service, seen)
         self._is_compared = self._is_compared or seen.is_running
         due_at = self._enforce(service, obstacle, is_empty=seen.is_empty)
+        is_recovering = bool(self._host.leases.get_recovery_term(service.spec.service_group))
+        if is_recovering and self._known_in_recovery is None:
+            self._known_in_recovery = seen.known
         if obstacle is None and (seen.is_running or service.spec.is_job):
             self._note_data(view, service, seen)
+            if not is_recovering:
+                self._finish_recovery(view, seen)
             return clock.now() + FILES_POLL_S
         return due_at
+
+    def _finish_recovery(self, view: RingView, seen: Situation) -> None:
+        """Keep a lost host that returns from replacing the data that an operator has confirmed."""
+        known = self._known_in_recovery
+        if known is not None and known == seen.known and is_sole_survivor(seen):
+            origin = f"continued on {self._host.sys.hostname} after an operator confirmed a loss"
+            number = choose_next_number(known, 0, clock.wall())
+            self._adopt(view, replace(seen, known=Generation(number, secrets.token_hex(8), origin)))
+            self._renew_backups(view)
+        self._known_in_recovery = None
+
+    def _renew_backups(self, view: RingView) -> None:
+        self.backups.stop()  # This forgets their last failure.
+        view.records.save(self._name, settings_digest="")
+        self._wake()
 
     def _enforce(self, service: Service, obstacle: DataObstacle | None, *, is_empty: bool) -> float:
         """Stop the service while it has an obstacle, and return the time of the next step."""
@@ -481,9 +503,8 @@ class ServiceData:
         self._repeat_release_hook()
         self._adopt(view, replace(seen, known=generation))
         checkpoints.advance(view, owner="")  # The former owner's backups are another line of data.
-        self.backups.stop()  # This forgets their last failure.
-        view.records.save(self._name, is_accepted=True, settings_digest="")
-        self._wake()
+        view.records.save(self._name, is_accepted=True)
+        self._renew_backups(view)
         return origin
 
     # --- Moves

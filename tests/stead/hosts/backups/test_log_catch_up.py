@@ -160,6 +160,14 @@ def test_a_standby_that_has_missed_a_failover_follows_the_next_leaders_log(prima
             assert read_orders(successor) == [1, 2, 3, 4]
 
 
+def test_a_standby_that_has_missed_a_restore_cannot_catch_up(primary):
+    host = create_host(primary)
+    with Standby(primary) as standby, host.archive():
+        await_archived(host)
+        standby.generation -= 1
+        assert list_names(standby.ask(host)) == ["FAILED"]
+
+
 def test_a_gap_and_a_broken_location_are_failures(primary):
     host = create_host(primary)
     with Standby(primary) as standby:
