@@ -174,9 +174,10 @@ def is_outdated(seen: Situation) -> bool:
 
 
 def is_sole_survivor(seen: Situation) -> bool:
-    """Return whether this host leads a replicated group whose other holders are unreachable."""
+    """Return whether this host leads a replicated group, and is its only reachable holder."""
     is_leading = seen.is_running and seen.leader in (Leader.THIS_HOST, Leader.FOUNDER)
-    return seen.is_replicated and is_leading and not seen.reachable_holders
+    is_only_holder = not is_outdated(seen) and not seen.reachable_holders
+    return seen.is_replicated and is_leading and is_only_holder
 
 
 def is_emptied(seen: Situation) -> bool:

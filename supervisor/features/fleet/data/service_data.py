@@ -261,25 +261,25 @@ class ServiceData:
             self._carry_out(view, service, seen)
         self._is_compared = self._is_compared or seen.is_running
         due_at = self._enforce(service, obstacle, is_empty=seen.is_empty)
-        is_recovering = bool(self._host.leases.get_recovery_term(service.spec.service_group))
-        if is_recovering and self._known_in_recovery is None:
-            self._known_in_recovery = seen.known
         if obstacle is None and (seen.is_running or service.spec.is_job):
             self._note_data(view, service, seen)
-            if not is_recovering:
-                self._finish_recovery(view, seen)
-            return clock.now() + FILES_POLL_S
+            due_at = clock.now() + FILES_POLL_S
+        self._step_recovery(view, service, seen)
         return due_at
 
-    def _finish_recovery(self, view: RingView, seen: Situation) -> None:
+    def _step_recovery(self, view: RingView, service: Service, seen: Situation) -> None:
         """Keep a lost host that returns from replacing the data that an operator has confirmed."""
-        known = self._known_in_recovery
-        if known is not None and known == seen.known and is_sole_survivor(seen):
+        leases, group = self._host.leases, service.spec.service_group
+        if not (term := leases.get_recovery_term(group)):
+            self._known_in_recovery = None
+            return
+        known = self._known_in_recovery = self._known_in_recovery or seen.known
+        has_taken_over = leases.find_serving_token(group) >= term
+        if has_taken_over and known is not None and known == seen.known and is_sole_survivor(seen):
             origin = f"continued on {self._host.sys.hostname} after an operator confirmed a loss"
             number = choose_next_number(known, 0, clock.wall())
             self._adopt(view, replace(seen, known=Generation(number, secrets.token_hex(8), origin)))
             self._renew_backups(view)
-        self._known_in_recovery = None
 
     def _renew_backups(self, view: RingView) -> None:
         self.backups.stop()  # This forgets their last failure.

@@ -162,9 +162,10 @@ def test_a_standby_that_has_missed_a_failover_follows_the_next_leaders_log(prima
 
 def test_a_standby_that_has_missed_a_restore_cannot_catch_up(primary):
     host = create_host(primary)
-    with Standby(primary) as standby, host.archive():
-        await_archived(host)
-        standby.generation -= 1
+    with Standby(primary) as standby:
+        primary.generation += 1
+        with host.archive():
+            await_archived(host)
         assert list_names(standby.ask(host)) == ["FAILED"]
 
 
