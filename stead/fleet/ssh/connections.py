@@ -33,7 +33,6 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from steadlib.version_check import require_supported_version
 from steadlib.wire import decode_map, encode
 from supervisor.base.control.client import (
     PartCallback,
@@ -210,7 +209,6 @@ class Connections(ExitStack):
     def survey(self, entry: str) -> HostSurvey:
         """Inspect a host, which need not have Stead."""
         survey = HostSurvey.parse(self.log_in(entry).run(SURVEY_SCRIPT))
-        require_supported_version(entry, survey.system.stead_version)
         if entry not in self._names:
             self._record_name(entry, survey.hostname)
         return survey

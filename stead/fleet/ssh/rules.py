@@ -10,6 +10,7 @@ from msgspec import Struct
 from hart.installed.c_library import parse_version
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
+from steadlib.version_check import require_supported_version
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
 
 DEPOT_UNIT: Final = "stead-depot"
@@ -89,6 +90,11 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
 
     def is_in_ring(self, ring: str) -> bool:
         return any(key.rpartition("-")[0] == ring for key in self.ring_keys)
+
+
+def check_versions(surveys: Mapping[str, HostSurvey]) -> None:
+    for host, survey in surveys.items():
+        require_supported_version(host, survey.system.stead_version)
 
 
 def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:

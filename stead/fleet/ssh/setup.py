@@ -66,6 +66,7 @@ class Setup:
         for entry, survey in self.surveys.items():
             login = self.connections.logins[entry]
             check_host_requirements(login, survey.system, runs_services=True, web=False)
+        rules.check_versions(self.surveys)
         rules.check_membership(self.fleet.name, self.surveys)
         rules.check_removed_hosts(self.fleet.name, self.surveys)
         rules.check_replaced_keys(self.surveys)

@@ -72,6 +72,7 @@ def survey_hosts(connections: Connections, entries: Sequence[str]) -> dict[str, 
         for entry in entries
         if entry in surveys and surveys[entry].system.stead_release
     }
+    rules.check_versions(surveys)
     rules.check_membership(connections.fleet.name, surveys)
 
     def check(entry: str) -> None:

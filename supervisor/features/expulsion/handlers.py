@@ -143,7 +143,11 @@ def require_expellable(host: Host, member: MemberId, name: str) -> None:
         if other.id != member
         and not has_left(host.records.get(departed_key(other.id)), other.generation)
     ]
-    require_supported_members(host.records, remaining)  # All of them must fetch the new key.
+    try:
+        require_supported_members(host.records, remaining)  # All of them must fetch the new key.
+    except ConflictError as error:
+        error.next = f"{error.next}; if that host is lost: stead ring depart HOST"
+        raise
 
 
 async def remove_from_readers(host: Host, member: MemberId) -> None:

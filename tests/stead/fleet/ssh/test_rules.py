@@ -83,3 +83,10 @@ def test_only_an_incomplete_host_has_a_step(change):
     facts |= {"depot_unit": rules.UNIT_MARK, "depot_private": "yes"}
     assert not rules.describe_setup("shop", survey(**facts), "2", is_depot=True)
     assert len(rules.describe_setup("shop", survey(**facts | change), "2", is_depot=True)) == 1
+
+
+def test_one_host_that_is_too_old_is_refused_for_all():
+    supported = {"new": survey(), "released": survey(version="0.5.0")}
+    rules.check_versions(supported)
+    with pytest.raises(ConflictError):
+        rules.check_versions({**supported, "old": survey(version="0.4.0")})
