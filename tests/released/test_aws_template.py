@@ -1,4 +1,4 @@
-"""A stack of the previous release can be updated with today's template for the same options."""
+"""A stack of an earlier release can be updated with today's template for the same options."""
 
 import json
 import subprocess
@@ -31,8 +31,13 @@ OPTIONS = {
 
 
 @pytest.mark.parametrize("case", OPTIONS)
-def test_the_same_options_replace_no_resource(account, case, tmp_path, monkeypatch):
-    code = releases.extract_release(releases.PREVIOUS, tmp_path)
+@pytest.mark.parametrize(
+    ("release", "expected"), [(releases.PREVIOUS, set()), (releases.TOO_OLD, {Effect.CHANGED})]
+)
+def test_the_same_options_replace_no_resource(
+    account, release, expected, case, tmp_path, monkeypatch
+):
+    code = releases.extract_release(release, tmp_path)
     python = releases.write_python_wrapper(code, tmp_path / "python")
     monkeypatch.chdir(tmp_path)
     (tmp_path / "fleet.toml").write_text(FILE)
@@ -48,4 +53,4 @@ def test_the_same_options_replace_no_resource(account, case, tmp_path, monkeypat
         open_change_set(caller, "fleet", new, is_new=False) as change_set,
     ):
         effects = {change.effect for change in change_set.changes}
-    assert effects == {Effect.CHANGED}
+    assert effects == expected
