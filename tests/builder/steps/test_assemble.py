@@ -92,15 +92,17 @@ def test_symlink_at_a_hook_path_is_replaced_without_following_it(
 
 
 @pytest.mark.parametrize("link_path", ['"$pkg_prefix"', '"$out"', '"$(dirname "$out")"'])
+@pytest.mark.parametrize("sandbox", [True, False])
 def test_a_plan_sh_cannot_make_its_prefix_a_link(
-    workshop: Workshop, canary: Path, link_path: str
+    workshop: Workshop, canary: Path, link_path: str, sandbox: bool
 ) -> None:
     """Otherwise unrelated files would be moved into the package."""
     install = f'mkdir -p "$(dirname {link_path})"; rm -rf {link_path}; ln -s {canary} {link_path}'
     if "dirname" in link_path:
         install += "; mkdir -p $out"
-    with pytest.raises(BuildError, match=r"link|no directory|exit code 1"):
-        workshop.build(workshop.plan(PLAN_SH.format(install=install), file="plan.sh"))
+    plan = workshop.plan(PLAN_SH.format(install=install), file="plan.sh")
+    with pytest.raises(BuildError, match=r"link|no directory|code 1"):
+        workshop.build(plan, sandbox=sandbox)
     assert (canary / "run").read_text() == "precious"
     assert not (canary / "IDENT").exists()
     assert workshop.leftovers() == []
