@@ -371,6 +371,17 @@ def test_one_command_recovers_a_lost_majority(fleet, loses_leader, returning_cou
     assert len(checker.terms) == 2
 
 
+def test_a_recovery_fails_if_its_leader_never_serves(fleet):
+    start(fleet, 3).is_suspended = True
+    survivor = list_followers(fleet)[0]
+    for host in fleet.hosts:
+        host.power_off()
+    survivor.stub_hook("web", "probe", fails(1))
+    survivor.power_on()
+    fleet.wait(30)
+    assert survivor.stead("lease", "recover", GROUP, "--yes").returncode == 7
+
+
 def test_a_later_electorate_that_the_survivor_has_missed_does_not_undo_a_recovery(fleet):
     start(fleet, 4).is_suspended = True
     leader, survivor = find_leader(fleet), list_followers(fleet)[0]

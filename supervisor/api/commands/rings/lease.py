@@ -219,7 +219,11 @@ async def recover_election(
     if leases.orders(group).pinned in plan.lost:
         await store_orders(host, group, LeaseOrders())
     last_token = leases.get_recovery_term(group) - 1
-    election = await wait_for_new_leader(host, group, last_token, request.wait_s, say)
+    service = host.services.get(group.service)
+    is_job = service is not None and service.spec.is_job
+    election = await wait_for_new_leader(
+        host, group, last_token, request.wait_s, say, must_serve=not is_job
+    )
     return RecoveredElection(lost=lost, electors=electors, election=election)
 
 
@@ -401,11 +405,18 @@ async def store_orders(host: Host, group: ServiceGroup, orders: LeaseOrders) -> 
 
 
 async def wait_for_new_leader(
-    host: Host, group: ServiceGroup, token: int, wait_s: float | None, say: ProgressCallback
+    host: Host,
+    group: ServiceGroup,
+    token: int,
+    wait_s: float | None,
+    say: ProgressCallback,
+    *,
+    must_serve: bool = False,
 ) -> Election:
     """Wait for a new leader to be elected and return the election status.
 
     A running service must also accept its new role. It may decline, as a lagging database does.
+    With `must_serve`, so must a service that is not running yet.
     """
     wait_s = 3 * get_lease_duration_s(host, group) if wait_s is None else wait_s
     running_ids = {
@@ -422,6 +433,9 @@ async def wait_for_new_leader(
         leader_id, current_token = _get_leader(host, group)
         if leader_id is None or current_token <= token:
             return False
+        leader = host.census.leader(group)
+        if must_serve and (leader is None or leader.accepted_term is not None):
+            return host.leases.find_serving_token(group) == current_token
         terms = (member.accepted_term for member in host.census.members(group))
         return leader_id.hex() not in running_ids or current_token in terms
 
