@@ -13,7 +13,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from hart.keys.cache import KeyCache, KeyKind, KeyName, RingKey
-from steadlib.errors import InputError, SteadError
+from steadlib.errors import InputError, NotFoundError, SteadError
 from steadlib.files import translate_os_errors
 from supervisor.gossip.keys.key_rotation import (
     DOCUMENT_KEY,
@@ -36,7 +36,10 @@ def load_cached_keys(cache: KeyCache, ring: str) -> list[IssuedKey]:
     keys = []
     for entry in cache.list():
         if entry.kind is KeyKind.RING and entry.key.name == ring:
-            key = cache.load(entry.key, KeyKind.RING)
+            try:
+                key = cache.load(entry.key, KeyKind.RING)
+            except NotFoundError:
+                continue  # `update_key_cache` has just removed it, in another thread.
             assert isinstance(key, RingKey)
             keys.append(IssuedKey(entry.key.revision, key.raw))
     return sorted(keys, reverse=True)

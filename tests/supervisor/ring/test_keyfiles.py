@@ -91,3 +91,11 @@ def test_unnamed_ring_ignores_stored_keys(cache: KeyCache) -> None:
     records = make_record_store()
     put(records, DOCUMENT_KEY, encode_document(BOTH))
     assert load_initial_keyring(cache, "", records)[0].primary is None
+
+
+def test_a_key_that_is_removed_during_the_reading_is_skipped(cache: KeyCache, monkeypatch) -> None:
+    update_key_cache(cache, "prod", BOTH)
+    entries = list(cache.list())
+    update_key_cache(cache, "prod", ROTATED)
+    monkeypatch.setattr(KeyCache, "list", lambda _: entries)
+    assert load_cached_keys(cache, "prod") == [NEW]
