@@ -50,6 +50,7 @@ from supervisor.model.backups.tasks import (
     ListBackups,
     NewestBackup,
     ReadCheckpoint,
+    ReadGeneration,
     ReadNewestBackup,
     RestorePoint,
     Stage,
@@ -91,6 +92,14 @@ def list_backups(task: ListBackups) -> Catalog:
 def read_checkpoint(task: ReadCheckpoint) -> int:
     snapshots = _list_snapshots(open_data_set(task).open_repository(get_place(task)))
     return max((item.checkpoint for item in snapshots if item.owner == task.owner), default=0)
+
+
+def read_generation(task: ReadGeneration) -> int:
+    data, place = open_data_set(task), get_place(task)
+    snapshots = _list_snapshots(data.open_repository(place))
+    entries = open_log_repository(data, place).list_entries()
+    source = choice.Source(name=place, snapshots=snapshots, log=entries)
+    return choice.find_newest_generation([source])
 
 
 @contextmanager

@@ -49,6 +49,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             saving.back_up(task)
         case tasks.ReadCheckpoint():
             result = restoring.read_checkpoint(task)
+        case tasks.ReadGeneration():
+            result = restoring.read_generation(task)
         case tasks.ArchiveLog():
             saving.archive_log(task, stop)
         case tasks.FetchLog():

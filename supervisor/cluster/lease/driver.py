@@ -287,10 +287,20 @@ class Leases(HostPart):
         token, electorate, census = self.token(group), self.electorate(group), self.census
         if token is None or electorate is None:
             return None
-        members = (*census.members(group), *census.inactive.get(str(group), ()))
+        members = [*census.members(group), *census.inactive.get(str(group), ())]
+        if electorate.is_recovering and self._has_lost_data(group):
+            reachable = self.host.ring.get_responsive_member_ids()
+            members = [item for item in members if bytes.fromhex(item.sys.member_id) in reachable]
         return founding.find_possible_data_hosts(
             self.own_member_id, token, electorate, self.snapshots(electorate, group), members
         )
+
+    def _has_lost_data(self, group: ServiceGroup) -> bool:
+        """Return whether this host lacks the data that a service is known to have had."""
+        service = self._find_service(group)
+        if service is None or service.host.data_guard.list_holders(service.name) is None:
+            return False
+        return is_data_dir_empty(self.host.root.service(service.name) / "data")
 
     def explain_wait_for_data(self, group: ServiceGroup) -> str:
         """Return why an empty member can neither create nor copy the data, or an empty string."""

@@ -130,12 +130,23 @@ def find_next_electors(
     zones = {
         bytes.fromhex(peer.sys.member_id): peer.sys.zone for peer in leases.census.members(group)
     }
-    eligible = [
-        peer for peer in leases.eligible_members(group) if not read_risk_reason(host.records, peer)
-    ]
     reachable = host.ring.get_responsive_member_ids()
+    candidates = set(leases.eligible_members(group))
+    if electorate.is_recovering:
+        # A lost member that returns may have the only data, and cannot be ready before it leads.
+        candidates |= reachable.intersection(_list_members_with_data(leases, group))
+    eligible = [peer for peer in candidates if not read_risk_reason(host.records, peer)]
     leaving.sort(key=lambda member: member in reachable)
     lost = [member for member in leaving if is_lost(host, member)]
     return choose_next_electors(
         electorate, leader, leaving=leaving, eligible=eligible, zones=zones, lost=lost
     )
+
+
+def _list_members_with_data(leases: Leases, group: ServiceGroup) -> list[MemberId]:
+    members = (*leases.census.members(group), *leases.census.inactive.get(str(group), ()))
+    return [
+        bytes.fromhex(member.sys.member_id)
+        for member in members
+        if not (member.is_removed or member.awaits_data)
+    ]

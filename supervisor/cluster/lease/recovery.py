@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -64,16 +65,25 @@ def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
     )
 
 
-def describe_loss(leases: Leases, group: ServiceGroup, plan: RecoveryPlan) -> list[str]:
-    """Say for each remaining member what the leader's last note tells about its data."""
-    note = leases.find_newest_note(group, plan.electorate)
-    if not note.text:
-        return []
+def describe_loss(
+    leases: Leases, group: ServiceGroup, plan: RecoveryPlan, holders: Collection[str] | None
+) -> list[str]:
+    """Say what is known about the data of each remaining member.
+
+    `holders` has the IDs of the hosts with the current data, if the hosts keep records of that.
+    """
+    census, note = leases.census, leases.find_newest_note(group, plan.electorate)
+    members = (*census.members(group), *census.inactive.get(str(group), ()))
+    empty_ids = {member.sys.member_id for member in members if member.awaits_data}
     reachable = leases.host.ring.get_responsive_member_ids()
     lines = []
     for member in filter(reachable.__contains__, list_group_hosts(leases, group)):
         name = leases.get_member_name(member)
-        if note.permits(member):
+        if member.hex() in empty_ids or (holders is not None and member.hex() not in holders):
+            lines.append(f"{name} does not have the current data, and can lead only with a backup")
+        elif not note.text:
+            continue
+        elif note.permits(member):
             lines.append(f"{name} lacks only the writes since it last had contact with the leader")
         else:
             since = clock.format_timestamp(note.written_at)
@@ -118,7 +128,7 @@ async def recover(
         leases,
         group,
         plan.electors,
-        size=plan.electorate.full_size,
+        size=recovery.choose_full_size(plan.electorate),
         first_token=recovery.choose_first_token(rounds, clock.wall()),
         is_recovering=is_requested,
         is_requested=is_requested,

@@ -124,6 +124,10 @@ class ReadCheckpoint(Task[int], frozen=True, kw_only=True):
     """Return the highest checkpoint among the owner's backups, or 0 if it has none."""
 
 
+class ReadGeneration(Task[int], frozen=True, kw_only=True):
+    """Return the latest generation of which the location has a backup or a log."""
+
+
 class ArchiveLog(Task[None], frozen=True, kw_only=True):
     """Archive PostgreSQL's log until stdin is closed."""
 
@@ -255,6 +259,7 @@ class FetchCopy(Task[None], frozen=True, kw_only=True):
 AnyTask = (
     BackUp
     | ReadCheckpoint
+    | ReadGeneration
     | ArchiveLog
     | FetchLog
     | ListBackups

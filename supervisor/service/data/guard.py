@@ -31,6 +31,13 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
+    def list_holders(self, name: str) -> set[str] | None:
+        """Return the IDs of the hosts that have a service's current data.
+
+        Return None unless the service has had data, and is therefore never admitted without it.
+        """
+        return None
+
     def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:
         """Return why a rollout or a reboot must not stop a service yet, or "". It asks again."""
         return ""

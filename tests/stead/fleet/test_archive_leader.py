@@ -4,8 +4,7 @@ import pytest
 
 from supervisor.model.backups.tasks import get_private_dir
 from supervisor.model.spec.spec import ServiceGroup
-from tests.support.sim.fleet.commands import run
-from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
+from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION
 from tests.support.sim.fleet.fleet_files import add_host, apply, environ, fleet
 
 __all__ = ["environ", "fleet"]  # Fixtures.
@@ -70,29 +69,3 @@ def test_only_a_host_with_the_lease_lets_its_archiver_clean_up(fleet, leader):
     lease_file.unlink(missing_ok=True)
     fleet.wait(30)
     assert not lease_file.exists()
-
-
-def test_a_host_that_returns_with_a_missed_restore_does_not_undo_a_recovery(fleet, environ):
-    environ.update(BACKUP_KEY)
-    fleet.publish("t/postgresql/1", {"hooks/init": "#!/bin/sh\n# GROUP_FOUNDER\ntrue\n"})
-    apply(fleet, FILE.replace('h3 = ["db"]\n', ""), "--yes")
-    survivor, lost = sorted(fleet.hosts, key=lambda host: bool(host.internals.leases.token(GROUP)))
-    for host in fleet.hosts:
-        (get_data_dir(host, "postgresql") / "1").touch()
-    fleet.wait(30)
-    run(lost, "fleet", "backup", "--service=postgresql")
-    survivor.power_off()
-    fleet.wait(60)
-    run(lost, "fleet", "restore", "--service=postgresql", "--yes")
-    lost.power_off()
-    survivor.power_on()
-    fleet.wait(60)
-
-    run(survivor, "lease", "recover", str(GROUP), "--yes")
-    (get_data_dir(survivor, "postgresql") / "2").touch()
-    fleet.wait(5)
-    lost.power_on()
-    fleet.wait(90)
-
-    assert list_data(survivor, "postgresql") == {"1", "2"}
-    assert all(host.process("postgresql") for host in fleet.hosts)

@@ -203,11 +203,12 @@ async def recover_election(
         for members in (plan.lost, plan.electors)
     )
     if request.lost is None:
+        holders = host.data_guard.list_holders(group.service)
         return RecoveredElection(
             lost=lost,
             electors=electors,
             election=describe_election(host, group),
-            known_loss=describe_loss(leases, group, plan),
+            known_loss=describe_loss(leases, group, plan, holders),
         )
     if remaining_s := measure_wait_s(leases, plan):
         say(f"waiting {remaining_s:.0f} s until the last lease has expired")
@@ -239,10 +240,13 @@ async def await_recovery_plan(host: Host, group: ServiceGroup) -> RecoveryPlan |
         electorate = leases.electorate(group)
         return is_renewed or bool(electorate and leases.missing_electors(group, electorate))
 
-    if not await host.changed.wait_until(is_decided, 2 * get_lease_duration_s(host, group)):
+    has_decided = await host.changed.wait_until(is_decided, 2 * get_lease_duration_s(host, group))
+    plan = plan_recovery(leases, group)
+    # Members without data leave the lease to a lost elector, even if they are a majority.
+    if not has_decided and not (plan and plan.lost):
         cause = f"reaches a majority of its electors, but has {leases.explain_no_leader(group)}"
         raise ConflictError(str(group), cause, next=f"stead lease status {group}")
-    return plan_recovery(leases, group)
+    return plan
 
 
 @handler()

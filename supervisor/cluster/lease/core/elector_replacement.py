@@ -5,7 +5,7 @@ The electors are the hosts that vote on a service group's leader. Together they 
   elector is removed.
 - Without a successor, an elector that might still vote is better than none. One that is *lost*,
   because it has left or is about to, is removed if the others then tolerate more failures.
-- An electorate that has shrunk in that way grows back to its full size, through odd sizes.
+- An electorate that has shrunk in that way grows back to its full size. Any size on the way is odd.
 - The successor must have a ready service, and comes from the zone with the fewest other electors.
 - The leader makes the changes. It never removes itself, but hands over its lease first (see
   eligibility.py).
@@ -40,7 +40,8 @@ def choose_next_electors(
     if len(members) > electorate.full_size:  # A successor has already been added.
         return _remove_first(members, departing, leader)
     candidates = [member for member in eligible if member not in members and member not in leaving]
-    may_grow = len(members) < electorate.full_size and (is_even or len(candidates) > 1)
+    missing_count = electorate.full_size - len(members)
+    may_grow = missing_count == 1 or (missing_count > 0 and (is_even or len(candidates) > 1))
     if candidates and (departing or may_grow) and len(members) < LEASE_ELECTORS_MAX:
         remaining_zones = [zones.get(member, "") for member in members if member not in leaving]
         successor = min(

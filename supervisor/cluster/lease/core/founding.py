@@ -5,8 +5,10 @@ could fill it. Each elector publishes that together with its vote. A leader is t
 if every other elector has voted for its current lease as an empty host.
 
 There is therefore only one founder. It stops being empty while it holds the lease, so none of its
-votes for a later leader is that of an empty host. An unreachable elector casts no vote, and an
-older version of Stead never claims to be empty.
+votes for a later leader is that of an empty host. An unreachable elector casts no vote.
+
+After an operator has confirmed a loss, the lost members no longer count. That requires a service
+that is known to have had data, so that its founder restores a backup instead of starting empty.
 """
 
 from __future__ import annotations

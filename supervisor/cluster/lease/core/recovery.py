@@ -37,6 +37,11 @@ def choose_electors(
     return tuple([*survivors, *others][: max(electorate.full_size, len(survivors))])
 
 
+def choose_full_size(electorate: Electorate) -> int:
+    """Return the size to which the new electorate grows as members return. That includes pairs."""
+    return max(electorate.full_size, min(len(electorate.members), 2))
+
+
 def choose_first_token(known_rounds: Iterable[int], wall_s: float) -> int:
     return max(max(known_rounds, default=0) + TOKEN_MARGIN, int(wall_s))
 

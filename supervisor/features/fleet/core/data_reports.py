@@ -23,6 +23,7 @@ from supervisor.model.backups.generations import choose_next_generation
 FACT_PREFIX: Final = "data/"
 # This begins the token of a generation whose data does not continue that of the one before.
 REPLACED_PREFIX: Final = "replaced-"
+RECOVERED_PREFIX: Final = "recovered-"
 Number = Annotated[int, Meta(ge=0, le=2**50)]
 Text = Annotated[str, Meta(max_length=1000)]
 
@@ -44,6 +45,11 @@ class Generation(Struct, frozen=True, order=True, omit_defaults=True):
     def is_replacement(self) -> bool:
         """Whether it began with a restore or an accepted loss, and not with a move."""
         return self.token.startswith(REPLACED_PREFIX)
+
+    @property
+    def is_recovery(self) -> bool:
+        """Whether it began with the data of a group's sole survivor."""
+        return self.token.startswith(RECOVERED_PREFIX)
 
 
 FIRST_GENERATION: Final = Generation()

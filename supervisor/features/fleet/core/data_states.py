@@ -11,6 +11,8 @@ A new instance gets the data from a live member if there is one, and otherwise f
   *founder* is a leader all of whose fellow members are empty.
 - It is *separate* if each instance has its own, so that no instance's data outdates another's.
 - A directory that is behind its own backups has been *reverted*, as by a disk's snapshot.
+- Hosts that return together may all have missed a generation. A leader therefore *compares* its
+  data with the backup location before its first start.
 - For a later major version of PostgreSQL, all holders stop, and the last primary *converts* its
   data into the next generation. That is the member with the highest *timeline*.
 """
@@ -61,6 +63,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     holders: tuple[Holder, ...] = ()
     leader: Leader = Leader.OTHER
     has_serving_peer: bool = False
+    is_loss_confirmed: bool = False  # Whether the group is to do without its unreachable hosts.
     # This host:
     is_assigned: bool = True
     is_running: bool = False
@@ -87,6 +90,10 @@ class Situation(Struct, frozen=True, kw_only=True):
     def can_be_reverted(self) -> bool:
         """Whether the directory is the only copy. A replica catches up with its group instead."""
         return not (self.is_replicated and self.has_several_hosts)
+
+    @property
+    def is_leading(self) -> bool:
+        return self.leader in (Leader.THIS_HOST, Leader.FOUNDER)
 
     @property
     def reachable_holders(self) -> list[Holder]:
@@ -118,18 +125,19 @@ class Verdict(Enum):
     LOST = auto()
     UNKNOWN_DATA = auto()  # The directory has data that may be outdated, or the best there is.
     EMPTIED = auto()  # Either the service or an accident has deleted all of its files.
-    COMPARE = auto()  # Find out whether the location has newer backups of this directory.
+    COMPARE = auto()  # Find out whether the location has newer backups of this data.
     REVERTED = auto()
     SUPERSEDED = auto()  # The data has moved on, and this host is losing the service.
 
 
 def decide(seen: Situation) -> Verdict:
     verdict = _decide_by_generation(seen)
-    if verdict is not Verdict.START or seen.is_running or not seen.can_be_reverted:
+    if verdict is not Verdict.START or seen.is_running:
         return verdict
-    if seen.is_behind_backups:
+    if seen.can_be_reverted and seen.is_behind_backups:
         return Verdict.REVERTED
-    return Verdict.COMPARE if seen.has_backups and seen.is_uncompared else Verdict.START
+    must_compare = seen.has_backups and (seen.can_be_reverted or seen.is_leading)
+    return Verdict.COMPARE if must_compare and seen.is_uncompared else Verdict.START
 
 
 def _decide_by_generation(seen: Situation) -> Verdict:
@@ -175,9 +183,8 @@ def is_outdated(seen: Situation) -> bool:
 
 def is_sole_survivor(seen: Situation) -> bool:
     """Return whether this host leads a replicated group, and is its only reachable holder."""
-    is_leading = seen.is_running and seen.leader in (Leader.THIS_HOST, Leader.FOUNDER)
     is_only_holder = not is_outdated(seen) and not seen.reachable_holders
-    return seen.is_replicated and is_leading and is_only_holder
+    return seen.is_replicated and seen.is_running and seen.is_leading and is_only_holder
 
 
 def is_emptied(seen: Situation) -> bool:
@@ -203,9 +210,7 @@ def _may_begin_empty(seen: Situation) -> bool:
 
 def _decide_for_replica(seen: Situation) -> Verdict:
     if is_outdated(seen):
-        # Only an operator discards what may be the last copy.
-        has_holder = any(holder.is_reachable for holder in seen.holders)
-        return Verdict.UNKNOWN_DATA if seen.is_retired and not has_holder else Verdict.SET_ASIDE
+        return _decide_for_outdated_replica(seen)
     if seen.is_running:
         return Verdict.START
     if seen.is_empty and seen.leader is Leader.FOUNDER:
@@ -215,6 +220,17 @@ def _decide_for_replica(seen: Situation) -> Verdict:
     if has_been_replaced and seen.leader is Leader.OTHER:
         return Verdict.AWAIT_LEADER
     return Verdict.START
+
+
+def _decide_for_outdated_replica(seen: Situation) -> Verdict:
+    if seen.reachable_holders:
+        # A holder that has just failed still counts as reachable, so it must lead first.
+        # An outdated leader gives way to it by becoming empty.
+        return Verdict.AWAIT_LEADER if seen.leader is Leader.OTHER else Verdict.SET_ASIDE
+    can_restore = seen.has_backups and not seen.has_found_no_backup
+    if seen.is_loss_confirmed and seen.is_leading and can_restore:
+        return Verdict.RESTORE
+    return Verdict.UNKNOWN_DATA  # Only an operator discards what may be the last copy.
 
 
 def _decide_for_conversion(seen: Situation, own_timeline: int) -> Verdict:
@@ -237,7 +253,11 @@ def _decide_for_first_start(seen: Situation) -> Verdict:
 
 
 def _decide_without_source(seen: Situation) -> Verdict:
-    if any(holder.is_reachable or holder.is_listed for holder in seen.holders):
+    awaited = [holder for holder in seen.holders if holder.is_reachable or holder.is_listed]
+    if seen.is_loss_confirmed and seen.leader is Leader.FOUNDER:
+        # A member counts as a holder from the start of its copy, but a founder's are all empty.
+        awaited = [holder for holder in seen.reachable_holders if not holder.is_assigned]
+    if awaited:
         return Verdict.HELD_ELSEWHERE
     if seen.restores_itself and seen.is_empty:
         return Verdict.START

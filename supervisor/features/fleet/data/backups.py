@@ -26,7 +26,12 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.text import shorten_line
 from supervisor.features.fleet.core import backup_rules
-from supervisor.features.fleet.core.data_reports import FIRST_GENERATION, BackupReport, Checkpoint
+from supervisor.features.fleet.core.data_reports import (
+    FIRST_GENERATION,
+    BackupReport,
+    Checkpoint,
+    Generation,
+)
 from supervisor.features.fleet.core.data_states import Situation
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.core.service_record import collect_record
@@ -57,6 +62,7 @@ from supervisor.model.backups.tasks import (
     BackUp,
     Location,
     ReadCheckpoint,
+    ReadGeneration,
     SavedGroup,
     ServerLogin,
     get_private_dir,
@@ -198,6 +204,16 @@ class ServiceBackups:
         saved = Checkpoint(current.owner, await run_task(self._host, task))
         if current.is_behind(saved):
             view.records.save(self._name, latest_checkpoint=saved)
+
+    async def learn_generation(self, view: RingView) -> None:
+        """Learn of a generation that only the location knows, which outdates this host's data."""
+        location = read_location(self._host, view.declaration.backups, self._name)
+        task = ReadGeneration(service=self._name, location=location)
+        number, local = await run_task(self._host, task), view.records.get(self._name)
+        if all(number > (item or FIRST_GENERATION).number for item in (local.known, local.held)):
+            # Without a token, it gives way to the same generation as its holders report it.
+            origin = "continued on another host, as its backups show"
+            view.records.save(self._name, known=Generation(number, origin=origin))
 
     async def _begin_checkpoint(self, view: RingView) -> Checkpoint:
         """Return the next backup's checkpoint, unless reverted data would become the newest."""

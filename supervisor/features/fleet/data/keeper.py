@@ -124,6 +124,9 @@ class DataKeeper(HostPart, DataGuard):
             service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
         )
 
+    def list_holders(self, name: str) -> set[str] | None:
+        return self._services[name].list_holders() if name in self._services else None
+
     def describe_migration(self, name: str) -> str:
         """Return why replaced data lacks a service's migrations, or "" if it does not."""
         match self._records.own_reports.get(name, DataReport()).migration:

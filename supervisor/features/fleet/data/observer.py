@@ -26,6 +26,8 @@ from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
 
 WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
+# PostgreSQL's hooks discard these if there is no data beside them, as after an interrupted copy.
+POSTGRESQL_LEFTOVERS: Final = ("pgdata.new", "backup.tmp", "member-ids", "replicas")
 
 
 def get_kind(prepared: PreparedRelease | None) -> str:
@@ -76,6 +78,7 @@ def observe(
     has_leader = service.spec.topology is Topology.LEADER
     serving = view.host.census.serving_members(view.group)
     own_backups = config.get("backup") if kind == "postgresql" else None
+    leftovers = POSTGRESQL_LEFTOVERS if kind == "postgresql" else ()
     return Situation(
         kind=kind,
         is_replicated=has_leader and prepared is not None and prepared.templates.uses_founder,
@@ -89,9 +92,10 @@ def observe(
         holders=view.list_holders(),
         leader=_observe_leader(view, service) if has_leader else Leader.OTHER,
         has_serving_peer=any(member.sys.member_id != view.own_id for member in serving),
+        is_loss_confirmed=bool(view.host.leases.get_recovery_term(service.spec.service_group)),
         is_assigned=view.is_assigned(view.own_id),
         is_running=service.machine.state in UP_STATES,
-        is_empty=is_data_dir_empty(get_data_dir(service)),
+        is_empty=is_data_dir_empty(get_data_dir(service), ignoring=leftovers),
         is_listed=view.own_id in view.list_receivers(view.name),
         held=marked or local.held,
         is_retired=local.is_retired,

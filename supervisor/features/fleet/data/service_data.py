@@ -27,6 +27,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.features.fleet.core.data_reports import (
     FIRST_GENERATION,
+    RECOVERED_PREFIX,
     REPLACED_PREFIX,
     CopyOffer,
     CopyRequest,
@@ -57,6 +58,7 @@ from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.instance import Service
 
@@ -219,6 +221,11 @@ class ServiceData:
         # Without a fleet file, nothing could say that other kinds of data are disposable.
         return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
 
+    def list_holders(self) -> set[str] | None:
+        view = self._read_view()
+        is_protected = self._is_guarded(view) and view.known is not None
+        return view.list_switched_members() if is_protected else None
+
     def find_obstacle(self) -> DataObstacle | None:
         view = self._read_view()
         seen = self._observe(view)
@@ -278,7 +285,8 @@ class ServiceData:
         if has_taken_over and known is not None and known == seen.known and is_sole_survivor(seen):
             origin = f"continued on {self._host.sys.hostname} after an operator confirmed a loss"
             number = choose_next_number(known, 0, clock.wall())
-            self._adopt(view, replace(seen, known=Generation(number, secrets.token_hex(8), origin)))
+            generation = Generation(number, RECOVERED_PREFIX + secrets.token_hex(8), origin)
+            self._adopt(view, replace(seen, known=generation))
             self._renew_backups(view)
 
     def _renew_backups(self, view: RingView) -> None:
@@ -353,7 +361,7 @@ class ServiceData:
                 if self._is_stopped():
                     self._transfer.ensure(verdict, partial(self._convert, view))
             case Verdict.COMPARE:
-                self._transfer.ensure(verdict, partial(self._compare, view))
+                self._transfer.ensure(verdict, partial(self._compare, view, seen))
             case (
                 Verdict.START
                 | Verdict.AWAIT_CONVERSION
@@ -370,10 +378,11 @@ class ServiceData:
             case _:
                 assert_never(verdict)
 
-    async def _compare(self, view: RingView) -> None:
+    async def _compare(self, view: RingView, seen: Situation) -> None:
+        compare = self.backups.compare if seen.can_be_reverted else self.backups.learn_generation
         try:
             async with asyncio.timeout(COMPARE_TIMEOUT_S):
-                await self.backups.compare(view)
+                await compare(view)
         except (SteadError, OSError) as error:
             message = f"its data is not compared with its backups: {str(error) or 'no response'}"
             self._host.journal.write("service", self._service_name, message)
@@ -396,6 +405,11 @@ class ServiceData:
         kept = f"; its former data is in {former}" if former else ""
         message = f"the data was {known.origin}{kept}"
         self._host.journal.write("service", self._service_name, message, level="warning")
+        if former and known.is_recovery:
+            text = f"keeps data in {former} that may have writes which the recovered group lacks"
+            self._host.local_timeline.record(
+                clock.wall(), EntryKind.LEADER, text, group=view.group, code=EntryCode.PROBLEM
+            )
 
     def _repeat_release_hook(self) -> None:
         if self.service is not None:

@@ -189,4 +189,4 @@ def test_stopped_leader_releases_its_lease(tmp_path: Path, net: Network) -> None
             "another host leads", lambda: (get_lease_status(other, "web")["token"] or 0) > token
         )
         first.process.wait(timeout=60)
-        assert "this host is no longer the leader: lease released: stead sup term" in first.log()
+        assert "this host is no longer the leader: lease released" in first.log()

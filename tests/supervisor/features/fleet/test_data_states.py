@@ -93,7 +93,22 @@ CASES = {
     "former standby": ({**REPLICA, **CURRENT, "is_retired": True}, Verdict.UNKNOWN_DATA),
     "new standby": ({**REPLICA, **HAD_DATA, "leader": Leader.HOLDER}, Verdict.START),
     "all members replaced": ({**REPLICA, **HAD_DATA, "leader": Leader.FOUNDER}, Verdict.LOST),
-    "standby after a restore": ({**REPLICA, **OUTDATED}, Verdict.SET_ASIDE),
+    "standby after a restore": (
+        {**REPLICA, **OUTDATED, "holders": (STAYING,), "leader": Leader.HOLDER},
+        Verdict.SET_ASIDE,
+    ),
+    "standby during a restore": (
+        {**REPLICA, **OUTDATED, "holders": (STAYING,)},
+        Verdict.AWAIT_LEADER,
+    ),
+    "outdated leader": (
+        {**REPLICA, **OUTDATED, "holders": (STAYING,), "leader": Leader.THIS_HOST},
+        Verdict.SET_ASIDE,
+    ),
+    "last reachable copy": (
+        {**REPLICA, **OUTDATED, "holders": (LISTED,), "leader": Leader.THIS_HOST},
+        Verdict.UNKNOWN_DATA,
+    ),
     "leader misses a restore": ({**REPLICA, "known": LATER, "held": LATER}, Verdict.AWAIT_LEADER),
     "upgrade, last primary": (
         {**REPLICA, **CURRENT, "timeline": 3, "holders": (stopped_peer(2),)},

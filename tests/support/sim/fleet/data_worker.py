@@ -68,6 +68,7 @@ class DataWorker:
         actions = {
             tasks.BackUp: self._back_up,
             tasks.ReadCheckpoint: self._read_checkpoint,
+            tasks.ReadGeneration: self._read_generation,
             tasks.FetchLog: self._fetch_log,
             tasks.ListBackups: self._list,
             tasks.ReadNewestBackup: self._read_newest,
@@ -111,6 +112,9 @@ class DataWorker:
     def _read_checkpoint(self, _, task):
         own = (item.task for item in self._open(task) if item.task.owner == task.owner)
         return max((item.checkpoint for item in own), default=0)
+
+    def _read_generation(self, _, task):
+        return max((item.task.generation for item in self._open(task)), default=0)
 
     def _list(self, _, task):
         rows = [
@@ -162,11 +166,13 @@ class DataWorker:
         staged = machine.root.path / f"staged-{task.service}"
         directory = get_data_dir(machine, task.service)
         directory.mkdir(parents=True, exist_ok=True)
-        for path in directory.iterdir():
+        former = list(directory.iterdir())
+        for path in former:
             path.unlink()
         for name in json.loads(staged.read_text()) if task.has_staged_data else ():
             (directory / name).touch()
-        return ""
+        name = "replaced" if task.has_staged_data else "outdated"
+        return f"{name}-{task.generation}" if former else ""
 
     def _take_copy(self, machine, task):
         self._copies[copy_id := next(self._ids)] = list_data(machine, task.service)
