@@ -490,7 +490,7 @@ class Leases(HostPart):
         leader, token = self.census.leader(group), self.census.lease_token(group)
         if leader is None or token is None or not leader.serving:
             return 0
-        return token if leader.accepted_term in (token, None) else 0
+        return token if leader.accepted_term == token else 0
 
     def _explain_missing_data(self, service: Service | None, electorate: Electorate) -> str:
         if service is None or not service.preparation.awaits_data:

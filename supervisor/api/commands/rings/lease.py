@@ -419,11 +419,7 @@ async def wait_for_new_leader(
     With `must_serve`, so must a service that is not running yet.
     """
     wait_s = 3 * get_lease_duration_s(host, group) if wait_s is None else wait_s
-    running_ids = {
-        member.sys.member_id
-        for member in host.census.serving_members(group)
-        if member.accepted_term is not None
-    }
+    running_ids = {member.sys.member_id for member in host.census.serving_members(group)}
 
     def has_new_leader() -> bool:
         leader_id, current_token = _get_leader(host, group)
@@ -433,8 +429,7 @@ async def wait_for_new_leader(
         leader_id, current_token = _get_leader(host, group)
         if leader_id is None or current_token <= token:
             return False
-        leader = host.census.leader(group)
-        if must_serve and (leader is None or leader.accepted_term is not None):
+        if must_serve:
             return host.leases.find_serving_token(group) == current_token
         terms = (member.accepted_term for member in host.census.members(group))
         return leader_id.hex() not in running_ids or current_token in terms

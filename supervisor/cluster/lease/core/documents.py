@@ -153,8 +153,8 @@ def encode_electorate(
 ) -> bytes:
     """Encode an electorate.
 
-    With a custom lease duration, the `members` key is omitted. Older versions read only that key,
-    and must not vote using the default duration.
+    The stored record has `members` with the default lease duration, and otherwise `electors` and
+    `lease_s`.
     """
     extras = {"size": size, "first_token": first_token, "recovering": is_recovering}
     optional = {name: value for name, value in extras.items() if value}
