@@ -26,13 +26,14 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
+from steadlib.version import VERSION
 from steadlib.wire import decode_map, encode
 from supervisor.base.control.client import LENGTH_PREFIX
 from supervisor.ring.remote_commands.client import TOKEN_VARIABLE, URL_VARIABLE
 
 STATUS = {
     "root": "/hab",
-    "version": "0.1.0",
+    "version": VERSION,
     "pid": 2,
     "holder_pid": 1,
     "services": 5,
@@ -41,7 +42,7 @@ STATUS = {
     "aws_calls": {},
 }
 STATUS |= {
-    "holder_version": "0.1.0",
+    "holder_version": VERSION,
     "containment": "cgroups",
     "user": "switches users",
     "stopping": None,

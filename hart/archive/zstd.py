@@ -1,7 +1,6 @@
 """Compress and decompress zstd frames with size limits.
 
-Python 3.14 includes zstd in the standard library, and older versions use a backport with the same
-API. Import this module only when it is needed, because simple commands do not use it.
+Import this module only when it is needed, because simple commands do not use it.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ def parse_size(text: str) -> float | None:
 
 
 def normalize_amount(name: str, text: str) -> str:
-    """Spell the unit of a size as KiB, MiB, GiB or TiB, which hosts of every version accept."""
+    """Spell the unit of a size as KiB, MiB, GiB or TiB."""
     match = AMOUNT_PATTERN.fullmatch(text.strip())
     if name not in SIZE_SETTINGS or match is None or not match["unit"]:
         return text

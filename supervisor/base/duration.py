@@ -52,7 +52,7 @@ def is_date(text: str) -> bool:
 
 
 def normalize_time(text: str, now: datetime, *, option: str) -> str:
-    """Return a duration or an ISO 8601 time, which hosts of every version accept."""
+    """Return a duration or an ISO 8601 time, which does not depend on the host's time zone."""
     if parse_duration(text) is not None:
         return text
     return parse_time(text, now, option=option).isoformat()

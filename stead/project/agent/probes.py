@@ -46,11 +46,7 @@ def try_webhook(request: TryWebhook) -> None:
 
 
 def check_webhook(request: CheckWebhook) -> None:
-    """Raise FormatError if this host does not support the format of the webhook address.
-
-    Hosts that predate the chat formats lack this operation, so they respond that they need an
-    upgrade.
-    """
+    """Raise FormatError for an unknown format. Only a client with Stead 0.5.0 asks this."""
     from supervisor.features.notifications.core.chat import detect_format
 
     detect_format(request.address)

@@ -73,7 +73,7 @@ def save_record(request: operations.SaveRecord) -> None:
     """Save the project's record on this host.
 
     A value of None removes the host from the project, which also deletes the backup keys. A client
-    saves the record before it deploys, so one before 0.3.0, which lacks a field, is refused here.
+    saves the record before it deploys, so one that is too old to send all fields is refused here.
     """
     if request.value is None:
         for path in ensure_project_dir(request.service).iterdir():

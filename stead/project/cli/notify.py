@@ -12,7 +12,7 @@ from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.ring import wait_for_replication
-from stead.project.agent_protocol.operations import CheckWebhook, StoreSecrets, TryWebhook
+from stead.project.agent_protocol.operations import StoreSecrets, TryWebhook
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
 from stead.project.cli.settings import read_secret
@@ -21,7 +21,7 @@ from stead.project.steps import settings
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
-from supervisor.features.notifications.core.chat import PayloadFormat, detect_format, with_format
+from supervisor.features.notifications.core.chat import PayloadFormat, with_format
 from supervisor.features.notifications.message import (
     SECRET_VARIABLE,
     SECRETS_GROUP,
@@ -64,9 +64,6 @@ def notify(
     if webhook_url and payload_format:
         webhook_url = with_format(webhook_url, payload_format)
     with connect_hosts(environment) as hosts:
-        # Every version of Stead supports these two formats. For any other, ask the hosts.
-        if detect_format(webhook_url) not in (PayloadFormat.GENERIC, PayloadFormat.SLACK):
-            map_concurrently(hosts.configured, lambda host: host.call(CheckWebhook(webhook_url)))
         hosts.lock("notify")
         map_concurrently(hosts.configured, Host.refresh_ring_status)
         # The webhook's URL and signing key are stored as secrets of a special service group. Prefer

@@ -476,7 +476,7 @@ HABITAT_KEYS: Final = {
     "binding_mode",
     "desired_state",
 }
-# `jobs` is written too, because older versions of Stead have another default for it.
+# `jobs` is written too, because Stead 0.5.0 has another default for it.
 ALWAYS_WRITTEN_KEYS: Final = HABITAT_KEYS | {"jobs"}
 # All keys that this version knows. Any spec yields the same keys, so the ident is a placeholder.
 SPEC_KEYS = frozenset(ServiceSpec(ident=Ident("o", "any")).to_table()) | schedule.KEYS

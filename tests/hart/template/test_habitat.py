@@ -19,7 +19,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hart.template.engine import compile_template
-from hart.template.habitat import restore, translate
+from hart.template.habitat import restore, translate, without_originals
 
 # This script uses a value in every shell quoting context. `p` prints each argument followed by a
 # separator byte.
@@ -69,8 +69,7 @@ def render_as_habitat(template: str, value: Any) -> str:
     text, obstacles = translate(template, name="run")
     assert obstacles == ()
     return compile_template(
-        # Without the marker in these comments, Stead's engine cannot restore the original tags.
-        text.replace("{{!-- stead:", "{{!-- "),
+        without_originals(text),
         name="run",
         strict=True,
         hook=True,

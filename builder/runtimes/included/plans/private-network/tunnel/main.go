@@ -28,7 +28,7 @@ const interval = 500 * time.Millisecond
 type status struct {
 	PublicKey      string                `json:"public_key"`
 	Implementation string                `json:"implementation"`
-	HasFallbacks   bool                  `json:"has_fallbacks"`
+	HasFallbacks   bool                  `json:"has_fallbacks"` // Always true. A client with Stead 0.5.0 requires it.
 	Error          string                `json:"error"`
 	Addresses      []string              `json:"addresses"`
 	Routes         []string              `json:"routes"`
