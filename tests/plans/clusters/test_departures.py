@@ -48,7 +48,7 @@ def test_five_hosts_shrink_to_three_and_are_then_refreshed(tmp_path, pair):
         if pair != "leader and elector":
             return
 
-        began_at, lab.scaling.desired_capacity = clock.now(), 3
+        began_at, lab.scaling.group.desired = clock.now(), 3
         for new, old in enumerate(list(lab.hosts), start=5):
             lab.terminate(old)
             lab.add_host(new)

@@ -1,9 +1,4 @@
-"""An Auto Scaling group that follows a template's settings, as AWS documents them.
-
-- A refresh terminates a host first, unless the maintenance policy keeps all hosts in service.
-- A launching hook that times out takes its default result.
-- A cancelled refresh finishes when its pending launch has finished.
-"""
+"""A template's Auto Scaling group and user data, for tests that run the launch script."""
 
 from __future__ import annotations
 
@@ -11,8 +6,8 @@ import json
 import re
 from typing import Any
 
+from tests.support.aws.account.standalone import ScalingGroup
 from tests.support.aws.fake_aws import AwsProxy, Call, HttpResponse, MetadataService, json_response
-from tests.support.aws.scaling_group import FakeScalingGroup
 
 CREDENTIALS = {"AccessKeyId": "ASIATEST", "SecretAccessKey": "a/secret+", "Token": "a/token=="}
 
@@ -40,16 +35,21 @@ def render_user_data(template: dict[str, Any], **overrides: object) -> str:
     )
 
 
-class StackGroup(FakeScalingGroup):
+class StackGroup(ScalingGroup):
     """A group with the healthy host `i-old`, which also records what new hosts report."""
 
     def __init__(self, aws: AwsProxy, template: dict[str, Any]) -> None:
         super().__init__(aws)
         self.template = template
-        self.settings = template["Resources"]["HostScaling"]["Properties"]
-        self.states["i-old"] = "InService"
+        settings = template["Resources"]["HostScaling"]["Properties"]
+        for key in ("InstanceMaintenancePolicy", "LifecycleHookSpecificationList"):
+            self.group.resource.properties[key] = settings[key]
+        old = self.get_member("i-old")
+        old.state, old.launch_template, self.group.desired = "InService", {"Version": "1"}, 1
+        self.refreshes = self.group.refreshes
         self.signals: list[tuple[str, str]] = []
         self.notifications: list[dict[str, str]] = []
+        aws.rules.append(self._record_report)
 
     def user_data(self, **overrides: object) -> str:
         return render_user_data(self.template, **overrides)
@@ -64,60 +64,33 @@ class StackGroup(FakeScalingGroup):
         imds.values["meta-data/iam/security-credentials/hosts"] = json.dumps(role, indent=2)
 
     def start_refresh(self) -> None:
-        self.refreshes.insert(
-            0, {"InstanceRefreshId": "1", "AutoScalingGroupName": "fleet", "Status": "InProgress"}
-        )
-        if self.settings.get("InstanceMaintenancePolicy", {}).get("MinHealthyPercentage", 90) < 100:
-            self.states["i-old"] = "Terminated"
+        preferences = {"SkipMatching": True}
+        self.StartInstanceRefresh({"AutoScalingGroupName": "fleet", "Preferences": preferences})
+        self._settle()
 
     def time_out(self, instance: str) -> None:
-        (hook,) = (
-            hook
-            for hook in self.settings["LifecycleHookSpecificationList"]
-            if hook["LifecycleTransition"].endswith("LAUNCHING")
-        )
-        self.CompleteLifecycleAction(
-            {**hook, "InstanceId": instance, "LifecycleActionResult": hook["DefaultResult"]}
-        )
+        member = self.get_member(instance)
+        self.group.complete_action(member, member.hook["DefaultResult"])
+        self._settle()
 
-    def CompleteLifecycleAction(self, parameters: dict[str, str]) -> dict[str, object] | None:
-        for refresh in (
-            self.refreshes if self.states.get(parameters["InstanceId"]) == "Pending:Wait" else ()
-        ):
-            if refresh["Status"] == "Cancelling":
-                refresh["Status"] = "Cancelled"
-            elif (
-                refresh["Status"] == "InProgress"
-                and parameters["LifecycleActionResult"] == "CONTINUE"
-            ):
-                self.states["i-old"], refresh["Status"] = "Terminated", "Successful"
-        return super().CompleteLifecycleAction(parameters)
+    def _settle(self) -> None:
+        """Let a refresh take its next step. Even a sleep of 0 s takes two ticks."""
+        self.cloud.tick()
+        self.cloud.tick()
 
-    def answer(self, call: Call) -> HttpResponse | None:
+    def _record_report(self, call: Call) -> HttpResponse | None:
         parameters: dict[str, Any] = call.parameters
-        match call.action:
-            case "SignalResource":
-                if (
-                    parameters["StackName"] == "fleet"
-                    and "CreationPolicy"
-                    in self.template["Resources"][parameters["LogicalResourceId"]]
-                ):
-                    self.signals.append((parameters["UniqueId"], parameters["Status"]))
-            case "CancelInstanceRefresh":
-                if parameters["AutoScalingGroupName"] == "fleet":
-                    self.refreshes[0]["Status"] = "Cancelling"
-            case "PutEvents":
-                self.notifications += [
-                    json.loads(entry["Detail"])
-                    for entry in parameters["Entries"]
-                    if entry["DetailType"] == "launch failed"
-                ]
-                return json_response(
-                    {
-                        "FailedEntryCount": 0,
-                        "Entries": [{"EventId": "1"} for _ in parameters["Entries"]],
-                    }
-                )
-            case _:
-                return super().answer(call)
-        return 200, {"Content-Type": "text/xml"}, b"<Response/>"
+        if call.action == "SignalResource":
+            resource = self.template["Resources"][parameters["LogicalResourceId"]]
+            if parameters["StackName"] == "fleet" and "CreationPolicy" in resource:
+                self.signals.append((parameters["UniqueId"], parameters["Status"]))
+            return 200, {"Content-Type": "text/xml"}, b"<Response/>"
+        if call.action == "PutEvents":
+            self.notifications += [
+                json.loads(entry["Detail"])
+                for entry in parameters["Entries"]
+                if entry["DetailType"] == "launch failed"
+            ]
+            entries = [{"EventId": "1"} for _ in parameters["Entries"]]
+            return json_response({"FailedEntryCount": 0, "Entries": entries})
+        return None

@@ -11,10 +11,14 @@ import pytest
 
 from hart.root import Root
 from supervisor.features.clouds.aws.scaling.core.notices import SPOT_ACTION_PATH
+from tests.support.aws.account.standalone import (
+    NEVER_UNHEALTHY,
+    ScalingGroup,
+    TargetGroup,
+    passes_health_check,
+)
 from tests.support.aws.fake_aws import AwsProxy, Call
 from tests.support.aws.instances import Instances, crash
-from tests.support.aws.scaling_group import FakeScalingGroup
-from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
 from tests.support.fleet.web_service import assign_port, install_web_release
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import RealSupervisor
@@ -45,10 +49,11 @@ class WebGroup:
     def __init__(self, aws: AwsProxy, path: Path, stack: ExitStack) -> None:
         self.calls: list[Call] = []
         aws.rules.append(self.calls.append)
-        create_group(aws)
         self.instances = Instances(aws, path, stack)
-        self.scaling = FakeScalingGroup(aws, heartbeat_s=NOTICE_S)
-        self.balancer = TargetGroups(aws, healthy=passes_health_check, drain_s=1.0, slow=True)
+        self.scaling = ScalingGroup(aws, heartbeat_s=NOTICE_S)
+        self.balancer = TargetGroup(
+            aws, healthy=passes_health_check, drain_s=1.0, **NEVER_UNHEALTHY
+        )
         self.lock = path / "lock"
 
     def launch(self, *releases: int) -> RealSupervisor:

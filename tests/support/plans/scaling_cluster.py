@@ -13,8 +13,8 @@ from pathlib import Path
 import psycopg
 
 from supervisor.base import clock
+from tests.support.aws.account.standalone import ScalingGroup
 from tests.support.aws.fake_aws import AwsProxy, MetadataService, query_error, serving
-from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.network_isolation import entered
 from tests.support.plans.cluster import Lab
 from tests.support.plans.cluster_clients import PostgreSQL
@@ -30,7 +30,7 @@ class ScalingCluster(Lab):
         super().__init__(PostgreSQL, base, stack, host_count=HOST_COUNT, archives=archives)
         self.api, self.metadata, self.writes = AwsProxy(0), {}, []
         stack.callback(self.api.server.server_close)
-        self.scaling = FakeScalingGroup(self.api, heartbeat_s=300)
+        self.scaling = ScalingGroup(self.api, heartbeat_s=300)
         self.api.rules.append(lambda _: query_error("AccessDenied", status=403))
 
     def list_peers(self, number):
@@ -77,7 +77,7 @@ class ScalingCluster(Lab):
 
     def await_termination(self, *numbers):
         for number in numbers:
-            state = f"i-{number}", "Terminated"
+            state = f"i-{number}", "Terminating:Proceed"
             self.until("the hook is completed", lambda: state in self.scaling.states.items())  # noqa: B023
         for number in numbers:
             self.crash(number)

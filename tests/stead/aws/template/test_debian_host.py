@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -22,16 +21,11 @@ import pytest
 from hart.keys.cache import KeyCache
 from hart.root import Root
 from tests.support import debian, forked, release_builds
+from tests.support.aws.account.standalone import TargetGroup, passes_health_check
 from tests.support.aws.debian_host import AMAZON_LINUX, PACKAGES, DebianHost
 from tests.support.aws.fake_aws import AwsProxy, moto, serving
 from tests.support.aws.instances import Instances
 from tests.support.aws.stack_group import StackGroup
-from tests.support.aws.target_groups import (
-    RegisteredTarget,
-    TargetGroups,
-    create_group,
-    passes_health_check,
-)
 from tests.support.fleet.balancer import Traffic
 from tests.support.lab.lab import find_skip_reason
 from tests.support.network_isolation import entered, loopback_only
@@ -140,12 +134,13 @@ def start_refresh(
     """Start an instance refresh of a group with one healthy host, and boot the replacement."""
     with ExitStack() as stack:
         instances = Instances(aws, directory, stack)
-        balancer = TargetGroups(
+        balancer = TargetGroup(
             aws,
+            "prod-8080",
+            Port=PORT,
             healthy=lambda endpoint: endpoint[0] == "i-other" or passes_health_check(endpoint),
             drain_s=1.0,
         )
-        create_group(aws, "prod-8080", port=PORT)
         # Upload directly to moto, because the proxy would parse the archive as form data.
         moto_url = f"http://127.0.0.1:{aws.moto_port}"
         bucket = boto3.client(
@@ -261,7 +256,8 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
 
         # Add a second target, then terminate the host under load.
         other = OtherServer(("127.0.0.1", 0), OtherHost)
-        balancer.targets["i-other", other.server_port] = RegisteredTarget(time.monotonic())
+        target = {"Id": "i-other", "Port": other.server_port}
+        balancer.RegisterTargets({"TargetGroupArn": balancer.resource.id, "Targets": [target]})
         until("both hosts receive requests", lambda: len(balancer.serving()) == 2)
         with (
             serving(other),
@@ -269,8 +265,9 @@ def test_a_host_serves_before_and_after_a_reboot_and_drains_without_a_failed_req
                 [], members=2, ports=lambda: [port for _, port in balancer.serving()], rate=100.0
             ) as traffic,
         ):
+            group.group.desired = 0  # No replacement follows.
             group.terminate(instance, scenario.metadata)
-            until("the host has drained", lambda: group.states[instance] == "Terminated")
+            until("the host has drained", lambda: group.states[instance] == "Terminating:Proceed")
             host.kill()
         assert (traffic.report.failed, traffic.report.max_unavailable) == ([], 1)
         assert (group.signals, group.notifications) == ([(instance, "SUCCESS")], [])

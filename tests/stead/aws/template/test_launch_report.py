@@ -142,7 +142,7 @@ def test_a_failure_cancels_the_refresh_although_a_finished_stack_refuses_signals
     will_retry = launch(FAILING_INSTALL)
     assert not will_retry
     assert (group.states, group.refreshes[0]["Status"]) == (
-        {"i-old": "InService", "i-new": "Terminated"},
+        {"i-old": "InService", "i-new": "Terminating:Wait"},
         "Cancelled",
     )
 
@@ -245,9 +245,11 @@ def test_the_next_attempt_repeats_a_refused_cancellation(aws, group, launch):
     fail_calls(aws, "CancelInstanceRefresh", query_error("Throttling"))
     will_retry = launch(FAILING_INSTALL)
     assert will_retry
+    assert group.states["i-new"] == "Pending:Wait"  # The refresh would launch another host.
     aws.rules.pop(0)
     will_retry = launch(FAILING_INSTALL)
     assert not will_retry
+    assert group.states["i-new"] == "Terminating:Wait"
     assert group.refreshes[0]["Status"] == "Cancelled"
 
 

@@ -28,11 +28,9 @@ from supervisor.features.clouds.aws.scaling.core.launch import LaunchAction
 from supervisor.features.notifications.core.events import Event, EventKind
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
+from tests.support.aws.account.standalone import ScalingGroup, TargetGroup
 from tests.support.aws.fake_aws import AwsProxy, MetadataService
 from tests.support.aws.fleets import WHEEL
-from tests.support.aws.scaling_group import FakeScalingGroup
-from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
-from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
 
@@ -163,9 +161,8 @@ def resources(aws: AwsProxy, imds: MetadataService) -> SimpleNamespace:
     def client(name: str) -> Any:
         return boto3.client(name, endpoint_url=aws.url, region_name="eu-west-1")
 
-    FakeScalingGroup(aws).launch("i-1", imds, address="10.0.0.4")
-    create_group(aws, "prod-8080")
-    FakeTargetGroups(aws)
+    ScalingGroup(aws).launch("i-1", imds, address="10.0.0.4")
+    TargetGroup(aws, "prod-8080")
     zone = (
         client("route53")
         .create_hosted_zone(Name="example.org", CallerReference="one")["HostedZone"]["Id"]

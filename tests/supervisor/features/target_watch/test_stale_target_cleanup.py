@@ -14,10 +14,9 @@ from supervisor.features.target_watch.core.stale_targets import HostTargets
 from supervisor.features.target_watch.stale_target_cleanup import StaleTargetCleaner
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.cloud import Clouds
+from tests.support.aws.account.standalone import TargetGroup
 from tests.support.aws.fake_aws import ACCOUNT
 from tests.support.aws.fixtures import aws, aws_proxy, imds  # noqa: F401  fixtures
-from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
-from tests.support.aws.target_groups import create_group
 
 pytestmark = pytest.mark.slow
 
@@ -61,11 +60,8 @@ class FakeHost:
 
 def test_targets_are_removed_once_the_instance_has_stopped(aws, imds):  # noqa: F811
     imds.set_instance("i-0abc", address="10.0.0.1")
-    create_group(aws, "web", "ip")
-    group, ec2 = (
-        FakeTargetGroups(aws),
-        boto3.client("ec2", endpoint_url=aws.url, region_name="eu-west-1"),
-    )
+    group = TargetGroup(aws, TargetType="ip")
+    ec2 = boto3.client("ec2", endpoint_url=aws.url, region_name="eu-west-1")
     instance = ec2.run_instances(ImageId="ami-12c6146b", MinCount=1, MaxCount=1)["Instances"][0][
         "InstanceId"
     ]

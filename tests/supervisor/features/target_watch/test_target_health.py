@@ -6,9 +6,9 @@ import pytest
 
 from hart.root import Root
 from supervisor.features.target_watch import target_health
+from tests.support.aws.account.standalone import TargetGroup
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.aws.fixtures import aws, aws_proxy  # noqa: F401  fixtures
-from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
@@ -24,9 +24,8 @@ def get_health(host):
 def test_unhealthy_target_is_detected_quickly(tmp_path, aws, monkeypatch):  # noqa: F811
     """One host polls for both; on its own, the other host would only notice after minutes."""
     monkeypatch.setattr(target_health, "GROUP_POLL_S", 3.0)
-    create_group(aws)
     unhealthy, port = set(), free_port()
-    TargetGroups(aws, healthy=lambda endpoint: endpoint not in unhealthy)
+    TargetGroup(aws, healthy=lambda endpoint: endpoint not in unhealthy)
     with ExitStack() as stack:
         hosts = {}
         for number in range(2):

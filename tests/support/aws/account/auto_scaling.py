@@ -87,7 +87,9 @@ class AutoScaling:
                 "AvailabilityZones": self._list_zones(group),
                 "MaxInstanceLifetime": group.resource.properties.get("MaxInstanceLifetime"),
                 "WarmPoolConfiguration": self._describe_warm_pool(group),
-                "Instances": list(map(describe_member, group.members)),
+                "Instances": [
+                    describe_member(row) for row in group.members if "Warmed" not in row.state
+                ],
                 "Tags": list_tags(group.resource.tags),
             }
             for name, group in self.groups.items()

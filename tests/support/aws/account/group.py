@@ -10,9 +10,12 @@ from tests.support.aws.account.cloud import Cloud, Instance, Resource, Task
 from tests.support.aws.account.ec2 import Ec2
 from tests.support.aws.account.protocol import ValidationError, parse_tags
 
-HOOK_TRANSITIONS = {
-    "Pending:Wait": "autoscaling:EC2_INSTANCE_LAUNCHING",
-    "Terminating:Wait": "autoscaling:EC2_INSTANCE_TERMINATING",
+LAUNCHING = "autoscaling:EC2_INSTANCE_LAUNCHING"
+TERMINATING = "autoscaling:EC2_INSTANCE_TERMINATING"
+STATES_AFTER_HOOK = {
+    "Pending:Wait": "InService",
+    "Warmed:Pending:Wait": "Warmed:Hibernated",
+    "ReplacingRootVolume:Wait": "RootVolumeReplaced",
 }
 
 
@@ -129,14 +132,14 @@ class Group:
         elif member.instance.state == "shutting-down":
             member.state, member.hook = "Terminating:Proceed", None
         elif member.state == "Pending" and member.instance.state == "running":
-            self._begin_wait(member, "Pending:Wait")
+            self.begin_wait(member, "Pending:Wait", LAUNCHING)
         elif member.hook and self.cloud.machines.are_records:
             self.complete_action(member, "CONTINUE")
         elif member.hook and self.cloud.now() > member.deadline:
             self.complete_action(member, member.hook.get("DefaultResult", "ABANDON"))
 
-    def _begin_wait(self, member: Member, state: str) -> None:
-        hooks = [row for row in self.hooks if row["LifecycleTransition"] == HOOK_TRANSITIONS[state]]
+    def begin_wait(self, member: Member, state: str, transition: str) -> None:
+        hooks = [row for row in self.hooks if row["LifecycleTransition"] == transition]
         member.state = state
         if hooks:
             (member.hook,) = hooks
@@ -153,7 +156,7 @@ class Group:
             member.state = "Terminating:Proceed"
             self.ec2.terminate(member.instance)
         elif result == "CONTINUE":
-            member.state = "InService"
+            member.state = STATES_AFTER_HOOK[member.state]
         else:
             self.terminate(member)
 
@@ -161,7 +164,7 @@ class Group:
         """Begin to terminate a member. The group launches a replacement without waiting for it."""
         if member in self.active_members:
             member.instance.target_lifecycle_state = "Terminated"
-            self._begin_wait(member, "Terminating:Wait")
+            self.begin_wait(member, "Terminating:Wait", TERMINATING)
         return self._record(f"Terminating EC2 instance: {member.instance.id}")
 
     def refresh(self, record: dict, preferences: dict) -> Task:

@@ -5,6 +5,7 @@ Health checks and the deregistration delay run `SPEED` times as fast as they are
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 
 from tests.support.aws.account.cloud import Cloud, Instance, Resource, Task
@@ -36,6 +37,14 @@ class LoadBalancing:
     def __init__(self, cloud: Cloud) -> None:
         self.cloud = cloud
         self.targets: list[Target] = []
+        # The monotonic time, the event (registered, healthy, deregistered, drained) and the target.
+        self.events: list[tuple[float, str, tuple[str, int]]] = []
+
+    def _record(self, event: str, target: Target) -> None:
+        self.events.append((time.monotonic(), event, (target.instance.id, target.port)))
+
+    def find_instance(self, target_id: str) -> Instance | None:
+        return self.cloud.instances.get(target_id)
 
     def find_balancer(self, group: Resource) -> Resource | None:
         """Return the load balancer that forwards requests to a target group."""
@@ -64,18 +73,22 @@ class LoadBalancing:
         healthy = [row for row in targets if row.state == "healthy"]
         return healthy or [row for row in targets if row.state == "unhealthy"]
 
-    def _watch(self, target: Target) -> Task:
+    def watch(self, target: Target) -> Task:
         while target.state != "draining" and target.instance.state != "terminated":
             if self.find_balancer(target.group):
                 self._check(target)
             interval_s = int(target.group.properties.get("HealthCheckIntervalSeconds", 30))
             yield from self.cloud.sleep(interval_s / SPEED)
-        if target.state == "draining":
-            attributes = parse_tags(target.group.properties.get("TargetGroupAttributes"))
-            delay_s = int(attributes.get("deregistration_delay.timeout_seconds", 300))
-            yield from self.cloud.sleep(delay_s / SPEED)
+        if target.state != "draining":
+            self.targets.remove(target)
+
+    def _drain(self, target: Target) -> Task:
+        attributes = parse_tags(target.group.properties.get("TargetGroupAttributes"))
+        delay_s = int(attributes.get("deregistration_delay.timeout_seconds", 300))
+        yield from self.cloud.sleep(delay_s / SPEED)
         if target in self.targets:
             self.targets.remove(target)
+            self._record("drained", target)
 
     def _check(self, target: Target) -> None:
         properties = target.group.properties
@@ -91,8 +104,10 @@ class LoadBalancing:
         if has_passed:
             # A new target needs only one successful check.
             threshold = int(properties.get("HealthyThresholdCount", 5))
-            if target.state == "initial" or target.streak >= threshold:
+            has_recovered = target.state == "unhealthy" and target.streak >= threshold
+            if target.state == "initial" or has_recovered:
                 target.state, target.reason = "healthy", None
+                self._record("healthy", target)
         elif target.streak >= int(properties.get("UnhealthyThresholdCount", 2)):
             target.state = "unhealthy"
             target.reason = "Target.ResponseCodeMismatch" if status else "Target.Timeout"
@@ -131,7 +146,7 @@ class LoadBalancing:
     def RegisterTargets(self, request: dict) -> dict:
         group = self._get_group(request["TargetGroupArn"])
         for row in request["Targets"]:
-            instance = self.cloud.instances.get(row["Id"])
+            instance = self.find_instance(row["Id"])
             if not instance or instance.state != "running":
                 message = f"The following targets are not in a running state: '{row['Id']}'"
                 raise AwsError("InvalidTarget", message)
@@ -141,14 +156,17 @@ class LoadBalancing:
                 self.targets.remove(existing)
             target = Target(group, instance, row.get("Port", int(group.properties["Port"])))
             self.targets.append(target)
-            self.cloud.spawn(self._watch(target))
+            self._record("registered", target)
+            self.cloud.spawn(self.watch(target))
         return {}
 
     def DeregisterTargets(self, request: dict) -> dict:
         group = self._get_group(request["TargetGroupArn"])
         for row in request["Targets"]:
-            if target := self._find_target(group, row):
+            if (target := self._find_target(group, row)) and target.state != "draining":
                 target.state, target.reason = "draining", "Target.DeregistrationInProgress"
+                self._record("deregistered", target)
+                self.cloud.spawn(self._drain(target))
         return {}
 
     def DescribeTargetHealth(self, request: dict) -> dict:

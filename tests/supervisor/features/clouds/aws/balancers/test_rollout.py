@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.aws.account.standalone import NEVER_UNHEALTHY, TargetGroup, passes_health_check
 from tests.support.aws.fake_aws import AwsProxy, MetadataService, query_error, serving
-from tests.support.aws.target_groups import TargetGroups, create_group, passes_health_check
 from tests.support.fleet.balancer import Traffic
 from tests.support.fleet.fleet import Fleet, fleet
 from tests.support.fleet.web_service import read_stop_times
@@ -41,8 +41,9 @@ def start_balanced_fleet(tmp_path: Path, count: int) -> Iterator[Fleet]:
 def test_no_request_is_lost_and_each_host_is_healthy_before_the_next_leaves(
     tmp_path: Path, aws: AwsProxy
 ) -> None:
-    create_group(aws)
-    group = TargetGroups(aws, healthy=passes_health_check, initial_s=0.5, drain_s=1.0, slow=True)
+    group = TargetGroup(
+        aws, healthy=passes_health_check, initial_s=0.5, drain_s=1.0, **NEVER_UNHEALTHY
+    )
     with start_balanced_fleet(tmp_path, 3) as cluster:
         with Traffic([], members=3, ports=lambda: [port for _, port in group.serving()]) as traffic:
             group.events.clear()
@@ -83,8 +84,7 @@ def test_rollout_waits_and_reports_the_reason_while_registration_is_denied(
     tmp_path: Path, aws: AwsProxy
 ) -> None:
     """The second host keeps serving until the first host can register again."""
-    create_group(aws)
-    group = TargetGroups(aws, drain_s=0.1)
+    group = TargetGroup(aws, drain_s=0.1)
     with start_balanced_fleet(tmp_path, 2) as cluster:
         cluster.until("both hosts receive requests", lambda: len(group.serving()) == 2)
         refusal = query_error("AccessDenied", status=403)

@@ -10,8 +10,8 @@ import pytest
 
 from hart.root import Root
 from steadlib.errors import ConfigError
+from tests.support.aws.account.standalone import TargetGroup
 from tests.support.aws.fake_aws import AwsProxy, MetadataService, query_error
-from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -20,21 +20,20 @@ WEB = "t/web/1.0/20260101000000"
 
 
 @pytest.fixture
-def group(aws: AwsProxy, imds: MetadataService) -> TargetGroups:
+def group(aws: AwsProxy, imds: MetadataService) -> TargetGroup:
     imds.set_instance("i-0abc")
-    create_group(aws)
-    return TargetGroups(aws)
+    return TargetGroup(aws)
 
 
 @pytest.fixture
-def host(tmp_path: Path, group: TargetGroups) -> Iterator[RealSupervisor]:
+def host(tmp_path: Path, group: TargetGroup) -> Iterator[RealSupervisor]:
     root = Root(tmp_path / "root")
     install_package(root, WEB)
     with run_supervisor(root) as host:
         yield host
 
 
-def list_events(group: TargetGroups) -> list[tuple[str, int]]:
+def list_events(group: TargetGroup) -> list[tuple[str, int]]:
     return [(event, endpoint[1]) for _, event, endpoint in group.events]
 
 
@@ -52,7 +51,7 @@ def until_healthy(host: RealSupervisor, *balancers: str) -> None:
 
 
 def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does(
-    aws: AwsProxy, group: TargetGroups, host: RealSupervisor
+    aws: AwsProxy, group: TargetGroup, host: RealSupervisor
 ) -> None:
     """The service process keeps running throughout."""
     pid = host.load(
@@ -92,7 +91,7 @@ def test_targets_survive_a_supervisor_restart_and_change_only_when_the_spec_does
 
 
 def test_denied_registration_is_reported_and_does_not_block_stopping(
-    aws: AwsProxy, group: TargetGroups, host: RealSupervisor
+    aws: AwsProxy, group: TargetGroup, host: RealSupervisor
 ) -> None:
     aws.rules.insert(
         0,
@@ -117,7 +116,7 @@ def test_denied_registration_is_reported_and_does_not_block_stopping(
 
 
 def test_load_balancer_removed_from_the_spec_is_deregistered_after_a_crash(
-    group: TargetGroups, host: RealSupervisor
+    group: TargetGroup, host: RealSupervisor
 ) -> None:
     host.load("t/web", load_balancers=["aws-target-group:web"])
     until_healthy(host, "aws-target-group:web")

@@ -9,9 +9,8 @@ from steadlib.errors import DeniedError
 from supervisor.features.clouds.aws.balancers.target_groups import TargetGroupEntry, TargetGroups
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.service.balancers.registrar import Registrar
+from tests.support.aws.account.standalone import TargetGroup
 from tests.support.aws.fake_aws import query_error
-from tests.support.aws.target_groups import TargetGroups as FakeTargetGroups
-from tests.support.aws.target_groups import create_group
 from tests.support.errors import raises_error
 from tests.support.waiting import until_async
 
@@ -76,8 +75,7 @@ async def register_until_healthy(registrar):
 @pytest.fixture
 def group(aws, imds):
     imds.set_instance("i-0abc", address="10.0.0.4")
-    create_group(aws)
-    return FakeTargetGroups(aws, initial_s=0.2)
+    return TargetGroup(aws, initial_s=0.2)
 
 
 def test_target_is_registered_becomes_healthy_and_drains(aws, group):
@@ -152,30 +150,16 @@ def test_port_change_deregisters_the_old_port(aws, group):
 
 def test_ip_target_group_registers_the_host_address(aws, imds):
     imds.set_instance("i-0abc", address="10.0.0.4")
-    create_group(aws, "by-address", "ip")
-    group = FakeTargetGroups(aws)
+    group = TargetGroup(aws, "by-address", TargetType="ip")
     run(lambda host: register_until_healthy(host.make_registrar("aws-target-group:by-address")))
     assert group.serving() == [("10.0.0.4", 8080)]
 
 
 def test_ipv6_target_group_registers_the_ipv6_address(aws, imds):
-    """moto does not support IPv6 target groups, so the response is stubbed."""
     imds.set_instance("i-0abc")
     imds.values["meta-data/ipv6"] = "2001:db8:0::4"
-    arn, group = create_group(aws, "six", "ip"), FakeTargetGroups(aws)
-    body = (
-        "<DescribeTargetGroupsResponse><DescribeTargetGroupsResult><TargetGroups><member>"
-        f"<TargetGroupArn>{arn}</TargetGroupArn><TargetGroupName>six</TargetGroupName><Port>80</Port>"
-        "<TargetType>ip</TargetType><IpAddressType>ipv6</IpAddressType>"
-        "</member></TargetGroups></DescribeTargetGroupsResult></DescribeTargetGroupsResponse>"
-    )
-    aws.rules.append(
-        lambda call: (
-            (200, {"Content-Type": "text/xml"}, body.encode())
-            if call.action == "DescribeTargetGroups"
-            else None
-        )
-    )
+    group = TargetGroup(aws, "six", TargetType="ip", IpAddressType="ipv6")
+    arn = group.resource.id
     messages = run(
         lambda host: register_until_healthy(host.make_registrar(f"aws-target-group:{arn}"))
     )
@@ -183,8 +167,9 @@ def test_ipv6_target_group_registers_the_ipv6_address(aws, imds):
     assert group.serving() == [("2001:db8::4", 8080)]
 
 
-def test_draining_times_out(aws, group):
-    group.drain_s = 300.0
+def test_draining_times_out(aws, imds):
+    imds.set_instance("i-0abc")
+    TargetGroup(aws, drain_s=300.0)
 
     async def scenario(host):
         await register_until_healthy(host.make_registrar())
@@ -198,7 +183,7 @@ def test_draining_times_out(aws, group):
 def test_deleted_group_fails_registration_but_not_deregistration(aws, group):
     async def scenario(host):
         await register_until_healthy(host.make_registrar())
-        group.deleted = True
+        group.cloud.resources.remove(group.resource)
         with raises_error("not_found", thing="target group web"):
             await host.make_registrar().register()
         return await host.make_registrar().deregister()

@@ -3,8 +3,9 @@
 import pytest
 
 from hart.root import Root
+from tests.support.aws.account.group import TERMINATING
+from tests.support.aws.account.standalone import ScalingGroup
 from tests.support.aws.scaling_events import list_departure_reasons, make_spot_notice, neighbour
-from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.aws.web_group import speed_up_polling
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
@@ -20,13 +21,13 @@ def test_services_stop_before_the_root_volume_is_replaced(
     """A new root volume gives the instance a new identity, so the old member leaves the ring."""
     speed_up_polling(monkeypatch)
     peer, options = neighbour
-    group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
+    group, root = ScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
     install_package(root, WEB)
     with run_supervisor(root, "--auto-scaling", *options) as host:
         host.load("t/web")
         host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
-        group.states["i-1"] = "ReplacingRootVolume:Wait"
+        group.hold("i-1", "ReplacingRootVolume:Wait", TERMINATING)
         imds.values["meta-data/autoscaling/target-lifecycle-state"] = "RootVolumeReplaced"
         assert host.process.wait(60) == 0
         # The sample service recorded one start and one SIGTERM.
@@ -46,18 +47,19 @@ def test_instance_lifecycle_from_launch_to_spot_interruption(tmp_path, neighbour
     After a Spot notice, the host stops the service gracefully and leaves the ring permanently.
     """
     peer, options = neighbour
-    group, root = FakeScalingGroup(aws), Root(tmp_path / "host")
+    group, root = ScalingGroup(aws), Root(tmp_path / "host")
     group.launch("i-1", imds)
+    deadline = group.get_member("i-1").deadline
     install_package(root, WEB)
     with run_supervisor(root, "--auto-scaling", *options) as host:
-        host.until("the host has sent a heartbeat", lambda: group.heartbeats)
+        host.until("a heartbeat has arrived", lambda: group.get_member("i-1").deadline > deadline)
         assert group.states == {"i-1": "Pending:Wait"}
         host.load("t/web")
         host.until("the instance is in service", lambda: group.states == {"i-1": "InService"})
         assert group.completed_actions == [("i-1", "stead-launching", "CONTINUE")]
         calls = aws.calls.total()
         imds.values["meta-data/spot/instance-action"] = make_spot_notice()
-        group.states["i-1"] = "Terminating:Wait"
+        group.hold("i-1", "Terminating:Wait", TERMINATING)
         assert host.process.wait(60) == 0  # systemd does not restart it after exit code 0.
         assert host.recorded_events("web") == ["start first", "term"]
         assert group.completed_actions[1:] == [("i-1", "stead-terminating", "CONTINUE")]

@@ -33,7 +33,7 @@ def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: AwsPro
         with Traffic(
             [], members=3, ports=lambda: [port for _, port in web.balancer.serving()]
         ) as traffic:
-            web.scaling.refreshes.append({"InstanceRefreshId": "1", "Status": "InProgress"})
+            web.scaling.group.refreshes.append({"InstanceRefreshId": "1", "Status": "InProgress"})
             for old in old_hosts:
                 web.scale_in(old)
                 new_hosts.append(web.launch(1))
@@ -52,7 +52,7 @@ def test_all_hosts_are_replaced_and_no_request_fails(tmp_path: Path, aws: AwsPro
                     lambda: len(web.balancer.serving()) == 3,
                     within_s=WAIT_S,
                 )
-            web.scaling.refreshes[0]["Status"] = "Successful"
+            web.scaling.group.refreshes[0]["Status"] = "Successful"
         assert traffic.report.failed[:9] == [], len(traffic.report.failed)
         assert traffic.report.succeeded > 0
         assert traffic.report.max_unavailable <= 1  # The turn waits for a replacement that starts.

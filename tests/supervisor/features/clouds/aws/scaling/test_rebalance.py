@@ -11,9 +11,9 @@ import pytest
 
 from hart.root import Root
 from supervisor.features.clouds.aws.scaling.core.notices import REBALANCE_PATH
+from tests.support.aws.account.standalone import ScalingGroup
 from tests.support.aws.fake_aws import MetadataService, serving
 from tests.support.aws.scaling_events import make_spot_notice
-from tests.support.aws.scaling_group import FakeScalingGroup
 from tests.support.ports import free_port
 from tests.support.ring.election import are_electors, elect_leader, get_fencing_token, is_leader
 from tests.support.supervisor.real_supervisor import run_supervisor
@@ -63,7 +63,7 @@ def test_the_leader_changes_before_its_instance_is_interrupted(tmp_path, aws):
 
     The later interruption therefore causes no new election.
     """
-    with start_hosts(tmp_path, FakeScalingGroup(aws), 4) as (hosts, metadata_services):
+    with start_hosts(tmp_path, ScalingGroup(aws), 4) as (hosts, metadata_services):
         elect_leader(hosts, hosts[:3])
         first, other = hosts[0], hosts[1]
         pids = [host.service_status("web")["pid"] for host in hosts]

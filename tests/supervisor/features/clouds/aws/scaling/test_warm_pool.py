@@ -3,9 +3,8 @@
 import pytest
 
 from hart.root import Root
+from tests.support.aws.account.standalone import ScalingGroup, TargetGroup
 from tests.support.aws.scaling_events import list_departure_reasons, neighbour
-from tests.support.aws.scaling_group import FakeScalingGroup
-from tests.support.aws.target_groups import TargetGroups, create_group
 from tests.support.supervisor.real_supervisor import install_package, run_supervisor
 
 __all__ = ["neighbour"]  # Fixtures.
@@ -13,6 +12,7 @@ __all__ = ["neighbour"]  # Fixtures.
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 OLD, NEW = "t/web/1.0/20260101000000", "t/web/2.0/20260102000000"
 POLICY = {"min_healthy_time": "1s", "deadline": "20s"}
+WARM = {"i-1": "Warmed:Hibernated"}
 
 
 @pytest.mark.parametrize("restarted", [True, False])
@@ -25,8 +25,7 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
     restarting, its processes survive.
     """
     peer, options = neighbour
-    create_group(aws)
-    targets, group, root = TargetGroups(aws), FakeScalingGroup(aws), Root(tmp_path / "host")
+    targets, group, root = TargetGroup(aws), ScalingGroup(aws), Root(tmp_path / "host")
     for host_root in (peer.root, root):
         install_package(host_root, OLD)
     peer.load("t/web", strategy="rolling", policy=POLICY)
@@ -35,7 +34,7 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
         host.load(
             "t/web", strategy="rolling", policy=POLICY, load_balancers=["aws-target-group:web"]
         )
-        host.until("the instance is in the warm pool", lambda: group.states == {"i-1": "Warmed"})
+        host.until("the instance is in the warm pool", lambda: group.states == WARM)
         assert host.service_status("web")["state"] == "ready"
         assert "its instance waits in a warm pool" in list_departure_reasons(peer)[0]
         if restarted:
@@ -57,9 +56,7 @@ def test_a_warm_instance_gets_requests_only_with_the_last_good_release(
         if not restarted:
             assert_in_service(host, group, targets)
             group.warm("i-1", imds, back=True)
-            host.until(
-                "the instance is back in the warm pool", lambda: group.states == {"i-1": "Warmed"}
-            )
+            host.until("the instance is back in the warm pool", lambda: group.states == WARM)
             assert [event for _, event, _ in targets.events][2:] == ["deregistered", "drained"]
             assert len(host.recorded_events("web")) == 3  # The service was not stopped again.
     if restarted:
