@@ -109,8 +109,10 @@ def test_an_unfinished_copy_does_not_count_as_data(fleet, environ):
     standby.power_on()
     fleet.wait(60)
 
-    assert recover(standby).returncode == 0
+    result = recover(standby)
 
+    assert result.returncode == 0
+    assert "does not have the current data" in result.stderr
     assert list_data(standby, NAME) == {"1"}
 
 

@@ -51,6 +51,14 @@ def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     return find_data_file(service) is not None
 
 
+def is_empty_standby(service: Service | None) -> bool:
+    """Return whether a member of a PostgreSQL group has yet to complete its copy of the data."""
+    if service is None or service.spec.topology is not Topology.LEADER:
+        return False
+    is_empty = is_data_dir_empty(get_data_dir(service), ignoring=POSTGRESQL_LEFTOVERS)
+    return is_empty and service.spec.ident.name == "postgresql"
+
+
 def find_data_file(service: Service) -> Path | None:
     directory = get_data_dir(service)
     for parent, children, names in os.walk(directory):

@@ -83,7 +83,8 @@ def _describe_loss(verdict: Verdict, seen: Situation, restore: str, accept: str)
     restore_by_id = f"run {restore} with an ID from stead backup --list"
     if verdict is Verdict.UNKNOWN_DATA:
         reason = "has data on this host that may be outdated, and no reachable host has newer data"
-        advice = f"{restore} --at latest; {accept}" if can_restore else advice
+        if can_restore:
+            advice = f"start the host with the newer data, or run {restore} --at latest; {accept}"
     elif verdict is Verdict.REVERTED:
         reason = "has data that is older than its own backups, as after a return to a snapshot"
         advice = f"{restore} --at latest; {accept}" if can_restore else accept

@@ -121,7 +121,7 @@ class ServiceData:
         local = view.records.get(self._name)
         return DataReport(
             known=local.known,
-            holds_known=local.holds_known,
+            holds_known=local.holds_known and not observer.is_empty_standby(self.service),
             staged=local.staged,
             timeline=self._timeline,
             is_emptied=self._is_running_emptied,
