@@ -255,7 +255,7 @@ class ChangeDriver(HostPart):
             case Move.CANCEL:
                 await rollouts.cancel(change.describe_failure())
             case Move.RETURN:
-                await rollouts.undo(change.describe_failure(), progress.reason)
+                await rollouts.undo(change.describe_failure(), progress)
             case _:
                 assert_never(move)
 

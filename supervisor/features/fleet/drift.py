@@ -157,13 +157,8 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
 
 def _find_culprit(change: ChangeProgress, progress: StepProgress) -> str:
     """Return the group whose failure has undone a step, or "" if it is not known."""
-    cause = change.describe_failure()  # It starts with the name of the group that has failed.
-    # A step that may not return is never cancelled, so its reason is its own.
-    has_own_reason = not progress.step.may_return and bool(progress.reason)
-    if has_own_reason:
-        return progress.step.group
-    groups = (other.step.group for other in change.steps)
-    return next((group for group in groups if cause.startswith(f"{group} ")), "")
+    culprit = progress if progress.has_failed_by_itself else change.find_culprit()
+    return culprit.step.group if culprit is not None else ""
 
 
 def _describe_failed_step(progress: StepProgress, culprit: str) -> str:

@@ -205,9 +205,9 @@ class FleetView:
         group = ServiceGroup.parse(step.group)
         rollout = self.host.rollouts.get_rollout(group)
         mark = rollout.settled_mark if rollout is not None else None
-        state, reason = StepState.WAITING, ""
+        state, reason, is_cancelled = StepState.WAITING, "", False
         if rollout is not None and mark is not None and mark.step_id == step.id:
-            state, reason = mark.state, mark.reason
+            state, reason, is_cancelled = mark.state, mark.reason, mark.is_cancelled
             progress = self.host.rollouts.progress(rollout) if rollout.open else None
             # A rollback halts if the old state fails too. It may never end, so the step counts as
             # failed at once, and does not delay the other groups.
@@ -215,7 +215,7 @@ class FleetView:
                 state, reason = StepState.FAILED, progress.describe_rollback_cause()
             elif state is StepState.RUNNING and progress is not None and progress.is_rolling_back:
                 return StepProgress(step=step, state=state, is_rolling_back=True)
-        return StepProgress(step=step, state=state, reason=reason)
+        return StepProgress(step=step, state=state, reason=reason, is_cancelled=is_cancelled)
 
     def _add_group_facts(self, progress: StepProgress) -> StepProgress:
         """Add whether the group has hosts, and whether it has left the step's base.

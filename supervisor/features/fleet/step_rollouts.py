@@ -31,10 +31,10 @@ from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.closing import predict_rollback_result
 from supervisor.cluster.rollout.core.document import Mode, Result, Rollout
-from supervisor.cluster.rollout.core.fleet_mark import FleetMark, StepState
+from supervisor.cluster.rollout.core.fleet_mark import STORED_CANCELLATION, FleetMark, StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
-from supervisor.features.fleet.core.change import Change, GroupStep
+from supervisor.features.fleet.core.change import Change, GroupStep, StepProgress
 from supervisor.features.fleet.core.declaration import DeclaredData, parse_spec
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -185,10 +185,10 @@ class StepRollouts:
 
     # --- Returning
 
-    async def undo(self, cause: str, own_failure: str) -> None:
+    async def undo(self, cause: str, progress: StepProgress) -> None:
         """Return the group to the step's base, with a new rollout.
 
-        `cause` is why the change has failed. `own_failure` is why this step has, if it has.
+        `cause` is why the change has failed. The mark keeps the step's own failure, if it has one.
         """
         step, host = self._step, self._host
         spec = self._read_spec(step.base_config)
@@ -213,9 +213,8 @@ class StepRollouts:
             rollout = self._build_open(target, fallback, spec, StepState.RETURNING, return_id)
         else:
             rollout = self._build_finished(target, spec, StepState.RETURNED)
-        mark = self._build_mark(
-            StepState.RETURNING if rollout.open else StepState.RETURNED, own_failure
-        )
+        state = StepState.RETURNING if rollout.open else StepState.RETURNED
+        mark = self._build_mark(state, progress.reason, is_cancelled=progress.is_cancelled)
         # A return is `urgent`, so that no freeze or window keeps the group in a failed change.
         reason = f"undoing revision {self._change.revision} of the fleet: {cause}"
         await self._write(
@@ -226,7 +225,9 @@ class StepRollouts:
         """Make the step's open rollout roll back (`Mode.BACK`), unless it already does."""
         rollout = self._stored
         if rollout is not None and self._host.rollouts.get_if_rolling_back(self._group) is None:
-            await self._write(rollout.with_command(f"was cancelled: {cause}", mode=Mode.BACK))
+            mark = self._build_mark(StepState.RUNNING, is_cancelled=True)
+            reason = f"{STORED_CANCELLATION}{cause}"
+            await self._write(rollout.with_command(reason, mode=Mode.BACK, mark=mark))
 
     # --- Amending the stored rollout
 
@@ -316,9 +317,16 @@ class StepRollouts:
             strategies = {member.strategy for member in self._view.list_members(self._group)}
         return policy.as_single_batch() if strategies == {Strategy.AT_ONCE} else policy
 
-    def _build_mark(self, state: StepState, reason: str = "") -> FleetMark:
-        revision = self._view.document.revision
-        return FleetMark(step_id=self._step.id, revision=revision, state=state, reason=reason)
+    def _build_mark(
+        self, state: StepState, reason: str = "", *, is_cancelled: bool = False
+    ) -> FleetMark:
+        return FleetMark(
+            step_id=self._step.id,
+            revision=self._view.document.revision,
+            state=state,
+            reason=reason,
+            is_cancelled=is_cancelled,
+        )
 
     def _describe_origin(self) -> tuple[str, str]:
         """Return the author and the reason of the step's rollouts."""

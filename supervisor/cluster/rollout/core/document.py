@@ -492,7 +492,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         base_proven=fields.get("base_proven") is True,
         base_never_served=base_never_served,
         previous_revision=after if type(after := fields.get("after")) is int else None,
-        mark=parse_mark(fields.get("fleet"), subject),
+        mark=parse_mark(fields.get("fleet"), subject, texts["said"]),
     )
 
 

@@ -13,11 +13,15 @@ from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from steadlib.errors import InputError
 from steadlib.messages import from_plain
 
 REVISION_LEAD_MAX: Final = 1000
+# Stead 0.5.0 stores a cancellation only as this prefix of the reason, and drops `is_cancelled` from
+# each document that it rewrites.
+STORED_CANCELLATION: Final = "was cancelled: "
 
 
 class StepState(StrEnum):
@@ -43,15 +47,25 @@ class FleetMark(Struct, frozen=True, kw_only=True, omit_defaults=True):
     revision: int  # The newest revision of the fleet that the writer knew.
     state: StepState
     reason: str = ""  # Why the step has failed or stays.
+    # Whether the step was stopped because another one had failed. This is not a `StepState`,
+    # because a host with Stead 0.5.0 takes a mark with an unknown state for a step to begin.
+    is_cancelled: bool = False
 
     def is_newer_than(self, revision: int) -> bool:
         """Return whether the writer knew a later revision. An implausible number is ignored."""
         return revision < self.revision <= revision + REVISION_LEAD_MAX
 
 
-def parse_mark(value: object, subject: str) -> FleetMark | None:
-    """Return a stored mark, or None if there is no valid one."""
+def parse_mark(value: object, subject: str, command_reason: str) -> FleetMark | None:
+    """Return a stored mark, or None if there is no valid one.
+
+    `command_reason` is that of the rollout which has the mark.
+    """
+    if value is None:
+        return None
     try:
-        return None if value is None else from_plain(value, FleetMark, thing=subject)
+        mark = from_plain(value, FleetMark, thing=subject)
     except InputError:
         return None
+    reason = command_reason if mark.state is StepState.RUNNING else mark.reason
+    return replace(mark, is_cancelled=True) if reason.startswith(STORED_CANCELLATION) else mark

@@ -26,7 +26,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from hashlib import blake2b
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, LimitError, NotFoundError
@@ -288,7 +288,7 @@ def _inherit_mark(before: Rollout, target: RolloutTarget, author: str) -> FleetM
         return mark
     _, failure = RESULTS[mark.state]
     reason = f"was replaced by a rollout of {author}"
-    return FleetMark(step_id=mark.step_id, revision=mark.revision, state=failure, reason=reason)
+    return structs.replace(mark, state=failure, reason=reason)
 
 
 def _has_proven_target(rollout: Rollout) -> bool:

@@ -168,9 +168,17 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     step: GroupStep
     state: StepState
     reason: str = ""
+    is_cancelled: bool = False  # Whether it was stopped because another step had failed.
     has_hosts: bool = True
     has_left_base: bool = False  # Whether a change has moved the group's good state from the base.
     is_rolling_back: bool = False  # Whether its rollout has failed, but is still running.
+
+    @property
+    def has_failed_by_itself(self) -> bool:
+        """Whether the step has failed, and was not only cancelled or undone with the others."""
+        is_undone = self.state in (StepState.RETURNING, StepState.RETURNED)
+        has_failed = self.state is StepState.FAILED or (is_undone and bool(self.reason))
+        return has_failed and not self.is_cancelled
 
     @property
     def is_passed(self) -> bool:
@@ -247,17 +255,14 @@ class ChangeProgress(Struct, frozen=True):
             for name, successor in self._list_successions()
         ]
 
+    def find_culprit(self) -> StepProgress | None:
+        """Return the first step that has failed by itself, if one is known."""
+        return next((progress for progress in self.steps if progress.has_failed_by_itself), None)
+
     def describe_failure(self) -> str:
-        """Return the cause of the failure, preferring a step that failed by itself."""
-        failed = [
-            progress
-            for progress in self.steps
-            if progress.reason and progress.state is not StepState.STAYS
-        ]
-        # A cancelled step's reason quotes that of the step that failed, and is therefore longer.
-        # The shortest reason is thus an original failure.
-        culprit = min(failed, key=lambda progress: len(progress.reason), default=None)
-        return f"{culprit.step.group} {culprit.reason}" if culprit else "another group has failed"
+        if (culprit := self.find_culprit()) is None:
+            return "another group has failed"
+        return f"{culprit.step.group} {culprit.reason or 'has failed'}"
 
     def list_moves(self) -> dict[str, Move]:
         """Return what is due now, by group."""

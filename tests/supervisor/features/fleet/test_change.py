@@ -24,7 +24,17 @@ CHANGE = Change(id="change", revision=1)
 FAILURES = {"failed", "returning", "returned", "stays"}
 
 
-def build_step(group, stage, state, *, has_hosts=True, has_left_base=None, reason="", **fields):
+def build_step(
+    group,
+    stage,
+    state,
+    *,
+    has_hosts=True,
+    has_left_base=None,
+    reason="",
+    is_cancelled=False,
+    **fields,
+):
     """By default, a group has left its base once its step has succeeded, and until it is back."""
     if has_left_base is None:
         has_left_base = state in ("done", "returning", "stays")
@@ -35,6 +45,7 @@ def build_step(group, stage, state, *, has_hosts=True, has_left_base=None, reaso
         step=step,
         state=StepState(state),
         reason=reason,
+        is_cancelled=is_cancelled,
         has_hosts=has_hosts,
         has_left_base=has_left_base,
     )
@@ -163,8 +174,8 @@ def test_a_failure_is_blamed_on_the_group_that_failed_by_itself():
     text = build_tiers(
         "stays failed failed",
         db={"reason": "data"},
-        api={"reason": "cancelled, because web crashed"},
-        web={"reason": "crashed"},
+        api={"reason": "stopped", "is_cancelled": True},
+        web={"reason": "crashed, which takes more words to explain"},
     ).describe_failure()
     assert_mentions(text, "web", "crashed")
     assert {"db", "api"}.isdisjoint(text.split())

@@ -60,6 +60,27 @@ def test_a_failure_is_explained_by_a_command_or_by_the_host_that_failed():
     assert_mentions(aborted.settled_mark.reason, "ann")
 
 
+def test_a_cancellation_is_stored_and_outlasts_the_rollout():
+    mark = FleetMark(step_id="step", revision=3, state=StepState.RUNNING, is_cancelled=True)
+    stored = read_rollout(replace(ROLLOUT, mark=mark, mode=Mode.BACK, result=Result.ABORTED).body())
+    assert stored.settled_mark.state is StepState.FAILED
+    assert stored.settled_mark.is_cancelled
+
+
+@pytest.mark.parametrize(
+    ("mark", "command_reason", "is_cancelled"),
+    [
+        (build_mark("running"), "was cancelled: db.default crashed", True),
+        (build_mark("returned", "was cancelled: db.default crashed"), "", True),
+        (build_mark("running"), "aborted by ann", False),
+        (build_mark("failed", "crashed"), "was cancelled: db.default crashed", False),
+    ],
+)
+def test_a_cancellation_is_read_as_version_0_5_stored_it(mark, command_reason, is_cancelled):
+    stored = read_rollout(replace(ROLLOUT, mark=mark, command_reason=command_reason).body())
+    assert stored.mark.is_cancelled is is_cancelled
+
+
 @pytest.mark.parametrize("mark", [None, build_mark("running"), build_mark("stays", "its data")])
 def test_a_mark_survives_encoding(mark):
     assert read_rollout(replace(ROLLOUT, mark=mark).body()).mark == mark
