@@ -86,6 +86,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     builds: BuildOptions = BuildOptions()
     may_undo: bool = False  # Whether the user has asked for an older commit, as in a rollback.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
+    is_fleet_locked: bool = False  # Whether the caller holds the fleet's lock.
 
 
 def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:

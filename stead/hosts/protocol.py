@@ -46,6 +46,7 @@ MESSAGE_MAX: Final = 32 << 20
 PROJECTS_DIR: Final = "/hab/projects"
 PACKAGES_DIR: Final = f"{PROJECTS_DIR}/.packages"
 LOCK_PATH: Final = f"{PROJECTS_DIR}/.lock"
+FLEET_LOCK_PATH: Final = "/run/stead-fleet.lock"  # It is outside /hab, which a purge deletes.
 JOURNAL_FILE: Final = "cutover.json"  # A project has this file during a restore's cutover.
 
 

@@ -156,6 +156,8 @@ class StackApply:
         try:
             login = hosts.connect(self._account, self._fleet, is_read_only=self._options.dry_run)
             connections = self._logins.enter_context(login)
+            if not self._options.dry_run:
+                connections.lock_fleet([connections.contact], "apply")
             state = connections.read_state(connections.contact)
         except SteadError as error:
             if is_denied_by_aws(error):

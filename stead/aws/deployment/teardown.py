@@ -84,6 +84,7 @@ def find_jobs(
     """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
         connections = logins.enter_context(hosts.connect(account, fleet))
+        connections.lock_fleet([connections.contact], "down")
         return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
         raise UnavailableError(

@@ -74,8 +74,9 @@ def remove_host(
     for entry in set(entries) & present.hosts.keys():
         text = delete_value(text, (*table, entry), thing=file)
     fleet = parse_fleet_file(loads(text, thing=file), file, present.environment)
-    state = fetch_fleet_state(fleet)
     with Connections(fleet, former_entries=entries) as connections:
+        connections.lock_fleet([*fleet.ssh_hosts, *entries], "host remove")
+        state = fetch_fleet_state(fleet)
         surveys = teardown.survey_hosts(connections, entries)
         refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
         member_ids = identify_members(connections, entries, state)
@@ -95,8 +96,9 @@ def remove_host(
         connections.lock(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
         expulsion.expel_members(connections, member_ids)
-        if purge and connections.failures:
-            raise joined(list(connections.failures.values()))
+        failures = [connections.failures[key] for key in entries if key in connections.failures]
+        if purge and failures:
+            raise joined(failures)
     outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
     if present.hosts.keys() & entries:
         outcome += f"; commit {file}"
@@ -171,6 +173,7 @@ def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: 
         wait_s=FLEET_WAIT_S,
         clone=clone,
         expels_hosts=False,
+        is_fleet_locked=True,
         builds=BuildOptions(pinned=state.declaration.list_built_releases()),
     )
     with redirect_stdout(sys.stderr):  # The command prints only its own result.

@@ -102,6 +102,7 @@ def stop_ssh_hosts(
     fleet: FleetFile, wait_s: float, kills: KillReport, *, purge: bool, yes: bool
 ) -> list[str]:
     with Connections(fleet) as connections:
+        connections.lock_fleet(fleet.ssh_hosts, "down")
         surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
         others = list_other_members(
             connections, [key for key in surveys if surveys[key].runs_supervisor]

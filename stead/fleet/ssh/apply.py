@@ -69,7 +69,8 @@ class SshRing(Ring):
 def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
     with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
         setup, steps = Setup(connections, assume_yes=options.yes), list[Step]()
-        if (member_ids := find_settled_members(setup)) is not None:
+        connections.is_fleet_locked = options.is_fleet_locked
+        if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
             if not options.dry_run:
                 connections.lock([connections.contact], "apply")
         else:
@@ -110,6 +111,9 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
 def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     """Plan the setup of all hosts, carry it out unless this is a dry run, and return its steps."""
     fleet = setup.fleet
+    if not options.dry_run:
+        setup.connections.try_each(setup.connections.log_in)
+        setup.connections.lock_fleet(setup.connections.usable, "apply")
     setup.survey()
     state = read_ring(setup)
     setup.place_depot(state.fleet if state else None)

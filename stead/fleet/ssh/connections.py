@@ -5,6 +5,12 @@ control socket. The *contact* is the host that receives those for the whole ring
 has left the file, but may still be needed, for example to pass on a secret.
 
 The hosts are those that the file lists as USER@HOST, or else the instances of its AWS roles.
+
+A command that changes hosts takes two locks on each host that it uses, always in this order:
+
+1. The *fleet's lock* keeps out other commands for the fleet. It is taken before the command reads
+   what it acts on, and is held until the command ends, also across an upgrade or a purge.
+2. The host's own lock also keeps out projects and `stead sup uninstall`. It ends with the agent.
 """
 
 from __future__ import annotations
@@ -24,9 +30,11 @@ from stead.fleet.cloud import CloudHosts, open_instances
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
 from stead.fleet.ssh.rules import SURVEY_SCRIPT, HostSurvey
+from stead.hosts.connection import Agent
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, Lock
+from stead.hosts.protocol import FLEET_LOCK_PATH
 from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from steadlib.cli.console import say, warn
@@ -85,6 +93,9 @@ class Connections(ExitStack):
         if cloud is not None:
             self._use_instances(cloud)
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
+        self.is_fleet_locked = False  # A caller that holds the fleet's lock itself may set this.
+        self._lock_holders: list[Agent] = []
+        self.callback(self.unlock_fleet)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
     def _use_instances(self, cloud: CloudHosts) -> None:
@@ -233,8 +244,36 @@ class Connections(ExitStack):
         facts = host.send(InspectRing(roles=tuple(self.fleet.aws_roles) if self.cloud else ()))
         return RingState.build(facts, host.send(GetFleet()))
 
-    def lock(self, entries: Iterable[str], command: str) -> None:
-        """Lock the hosts until the command exits, in the order that all commands use."""
+    def lock_fleet(self, entries: Collection[str], command: str) -> None:
+        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held."""
+        if self.is_fleet_locked:
+            return
+
+        def start_holder(entry: str) -> None:
+            with suppress(SteadError):  # The work that needs this host reports its problem.
+                self._lock_holders.append(Agent(self.log_in(entry)))
+
+        self.try_each(self.log_in, entries, is_quiet=True)
+        map_concurrently(entries, start_holder)
+        # Two entries can name the same host, whose lock must not wait for itself.
+        holders = {holder.id: holder for holder in self._lock_holders}
+        request = Lock(self._describe_owner(command), FLEET_LOCK_PATH)
+        for _, holder in sorted(holders.items()):
+            holder.call(request, told=holder.say)
+        self.is_fleet_locked = bool(holders)
+
+    def unlock_fleet(self) -> None:
+        """Release the fleet's lock, if these connections have taken it."""
+        if self._lock_holders:
+            map_concurrently(self._lock_holders, Agent.close)
+            self._lock_holders, self.is_fleet_locked = [], False
+
+    def _describe_owner(self, command: str) -> str:
+        return f"`stead {command}` by {get_deployer_name(self.fleet.directory)}"
+
+    def lock(self, entries: Collection[str], command: str) -> None:
+        """Take both locks until the command exits, in the order that all commands use."""
+        self.lock_fleet(entries, command)
         agents = map(self.open_agent, entries)
         hosts = sorted(agents, key=lambda host: host.id)
         for first, second in pairwise(hosts):
@@ -244,9 +283,8 @@ class Connections(ExitStack):
                     "are the same host",
                     next="list it once; if they are clones of the same disk, reinstall one",
                 )
-        user_name = get_deployer_name(self.fleet.directory)
         for host in hosts:
-            host.call(Lock(f"`stead {command}` by {user_name}"), told=host.say)
+            host.call(Lock(self._describe_owner(command)), told=host.say)
 
     def choose_contact(self, entries: Iterable[str], *, is_quiet: bool = False) -> None:
         """Make the first host that responds the contact, or raise the last host's error."""

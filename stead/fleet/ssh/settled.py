@@ -32,12 +32,17 @@ from supervisor.features.fleet.messages import FleetState
 from supervisor.features.fleet.planning_messages import CheckDepot
 
 
-def find_settled_members(setup: Setup) -> dict[str, str] | None:
-    """Return the member ID of each SSH host if none needs any setup, and otherwise None."""
+def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | None:
+    """Return the member ID of each SSH host if none needs any setup, and otherwise None.
+
+    Unless this is a dry run, the fleet is locked if it is settled.
+    """
     connections, contact = setup.connections, setup.fleet.ssh_hosts[0]
     connections.try_each(connections.log_in, [contact])
     if contact in connections.failures:
         return None
+    if not is_dry_run:
+        connections.lock_fleet([contact], "apply")
     try:
         state = _read_state(setup, contact)
         members = _identify_members(
@@ -56,6 +61,7 @@ def find_settled_members(setup: Setup) -> dict[str, str] | None:
     except SteadError:
         pass
     connections.close_agent(contact)  # It must not outlive an upgrade.
+    connections.unlock_fleet()  # The setup locks all hosts, in their order.
     return None
 
 

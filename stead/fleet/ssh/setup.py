@@ -131,7 +131,7 @@ class Setup:
         """Install Stead, start and join the supervisors, and start the depot."""
         connections = self.connections
         self._install()
-        self.programs.install()  # Waiting for the compiler must not hold the locks.
+        self.programs.install()  # Waiting for the compiler must not keep projects out.
         connections.lock(connections.usable, "apply")
         self.survey()  # Another operator may have created the ring meanwhile.
         self._share_ring_key()
