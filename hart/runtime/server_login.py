@@ -36,6 +36,11 @@ class ServerLogin(Struct, frozen=True, kw_only=True):
         return {**names, "login": login, "literal": self.literal or ""}
 
 
+def name_interim_login(user: str) -> str:
+    """Return the login that acts as a role of PostgreSQL while that role's password changes."""
+    return f"{user[:54]}_rotation"  # A name has at most 63 bytes.
+
+
 def read_declared_login(kind: str, defaults: Mapping[str, object]) -> ServerLogin:
     """Return the login in an application's default.toml, or raise FormatError."""
     table = Fields(defaults, "default.toml").subtable(kind)

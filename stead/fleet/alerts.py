@@ -12,6 +12,7 @@ from typing import Final
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
+from stead.fleet.secrets.present_values import name_present_value
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 
 WEBHOOK_KEY: Final = f"{SECRETS_GROUP}:{URL_SECRET_NAME}"
@@ -22,7 +23,8 @@ def find_withdrawn_webhook(fleet: FleetFile, state: RingState) -> float:
     if WEBHOOK_KEY in map(str, fleet.secret_keys):
         return 0.0
     previous = state.fleet.declaration
-    webhook = state.get_group(SECRETS_GROUP).secrets.get(URL_SECRET_NAME)
+    url_name = name_present_value(state, SECRETS_GROUP, URL_SECRET_NAME)
+    webhook = state.get_group(SECRETS_GROUP).secrets.get(url_name)
     if webhook is not None and WEBHOOK_KEY in previous.secret_names:
         return webhook.stamp
     return previous.withdrawn_webhook_stamp

@@ -51,6 +51,7 @@ from stead.fleet.review import find_mistakes, find_structural_errors, review_fil
 from stead.fleet.ring import Ring, RingState
 from stead.fleet.secrets.ignored_values import find_ignored_values
 from stead.fleet.secrets.runner import SecretRunner, read_inputs
+from stead.fleet.secrets.versions import choose_secret_versions
 from stead.fleet.steps import Step, StepLog, confirm
 from stead.fleet.summary import describe_services, list_other_addresses
 from stead.fleet.verdicts import fetch_verdicts, find_invalid_groups, stage_configs
@@ -81,6 +82,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     as_json: bool
     wait_s: float
     rotated_secrets: tuple[str, ...] = ()
+    earlier_secrets: dict[str, int] = {}  # For a rollback, the version of each GROUP:KEY.
     retry: bool = False
     clone: Clone | None = None  # None if the file is not in Git.
     builds: BuildOptions = BuildOptions()
@@ -311,7 +313,8 @@ def read_plan(
     completion = complete_file(fleet, written, state, needs, is_rollback=options.may_undo)
     if completion.failure is not None:
         refuse_all([*completion.refusals, completion.failure])
-    fleet = completion.fleet
+    secrets = read_inputs(ring, completion.fleet, written, state, setup, options.rotated_secrets)
+    fleet = choose_secret_versions(secrets, options.earlier_secrets)
     if setup.stack is not None:  # Only now is it known which packages store data.
         refuse_unprotected_data(fleet, state)
     declaration = placement.build_declaration(fleet, state, setup, releases.records)
@@ -332,7 +335,7 @@ def read_plan(
     own_verdicts = {group: verdicts[group] for group in drafts}
     mistakes = find_mistakes(fleet, declaration, state, own_verdicts, is_rollback=options.may_undo)
     refuse_all([*find_invalid_groups(fleet, drafts, verdicts), *mistakes, *completion.refusals])
-    secrets = read_inputs(ring, fleet, declaration, state, setup, options.rotated_secrets)
+    secrets = replace(secrets, fleet=fleet, declaration=declaration)
     inputs = PlanInputs(
         fleet=fleet,
         state=state,
@@ -371,12 +374,8 @@ def run_plan(
         part.prepare()
     revision = publish(ring, plan, options)
     secrets.grant_access()
-    wait = AwaitFleet(revision=revision, wait_s=options.wait_s)
-    if plan.secrets.rotation_awaits_configuration:
-        ring.send(wait)
-    secrets.rotate(options.wait_s)
     if options.wait_s:
-        ring.send(wait)
+        ring.send(AwaitFleet(revision=revision, wait_s=options.wait_s))
         secrets.remove_access()
         for part in host_steps:
             part.finish()

@@ -2,7 +2,8 @@
 
 - A `[config]` table is the group's complete configuration, except for the keys in `[keep]`.
 - A group without a table keeps its configuration, except for the keys that an earlier file has set.
-- Each key of a `[secret]` table becomes a reference to the stored value.
+- Each key of a `[secret]` table becomes a reference to a version of its value. Any other
+  reference to that key's value gets the same version.
 - The values that the file implies are added in either case. For example, a service's
   `domains = ["shop.example"]` implies the key `web.domains` in its group's configuration.
 
@@ -13,10 +14,11 @@ keys that an earlier file has set.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from hart.config.layers import dotted, merge
-from hart.config.secret_reference import KEY, RING, SecretReference, references
+from hart.config.secret_reference import KEY, RING, SecretReference, is_reference, references
 from hart.toml import dumps, loads
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.ring import RingState
@@ -26,6 +28,7 @@ from supervisor.features.fleet.core.comparison import Standing, is_same_config, 
 from supervisor.features.fleet.core.declaration import ConfigScope
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupFacts
 from supervisor.features.notifications.message import SECRETS_GROUP
+from supervisor.model.secrets.versions import split_name
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.disclosure import nest_value
 
@@ -36,7 +39,7 @@ def read_config(facts: GroupFacts) -> dict[str, object]:
 
 def build_reference(key: SecretKey) -> dict[str, str]:
     """Return the table that stands for a secret's value in a configuration."""
-    return {KEY: str(SecretReference(RING, f"{key.group}/{key.key}"))}
+    return {KEY: str(SecretReference(RING, f"{key.group}/{key.stored_name}"))}
 
 
 def list_secret_keys(fleet: FleetFile, group: str) -> list[SecretKey]:
@@ -81,6 +84,7 @@ def build_drafts(fleet: FleetFile, state: RingState) -> dict[str, GroupDraft]:
         else:
             table = without_keys(read_config(facts), facts.file_keys)
         keys = list_secret_keys(fleet, name)
+        table = _follow_versions(table, {f"{name}/{key.key}": key for key in keys})
         table = merge(table, *(nest_value(key.key, build_reference(key)) for key in keys))
         for path, value in fleet.implied_values.get(name, {}).items():
             table = merge(table, _nest(path, value))
@@ -91,6 +95,17 @@ def build_drafts(fleet: FleetFile, state: RingState) -> dict[str, GroupDraft]:
             scope=scope,
         )
     return drafts
+
+
+def _follow_versions(value: Any, keys: Mapping[str, SecretKey]) -> Any:
+    """Return a value whose references to these GROUP/KEY name the versions that the file has."""
+    if is_reference(value):
+        source, _, name = value[KEY].partition(":")
+        key = keys.get(split_name(name)[0]) if source == RING else None
+        return value if key is None else build_reference(key)
+    if isinstance(value, Mapping):
+        return {name: _follow_versions(item, keys) for name, item in value.items()}
+    return [_follow_versions(item, keys) for item in value] if isinstance(value, list) else value
 
 
 def _nest(path: Sequence[str], value: object) -> dict[str, object]:

@@ -71,6 +71,7 @@ from supervisor.model.groups.config import hash_text
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.secrets.versions import split_name
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 # The export names this file if the ring lacks the declared trust. No apply succeeds without it.
@@ -357,6 +358,12 @@ def list_implied_keys(declaration: Declaration, group: str) -> list[Sequence[str
     return [*paths, *secret_paths]
 
 
+def _is_value_of(declaration: Declaration, group: str, key: str, name: str) -> bool:
+    """Return whether a [secret] table with this key would keep the stored value `name`."""
+    is_declared = f"{group}:{key}" in declaration.secret_names
+    return name == key or (is_declared and split_name(name)[0] == key)
+
+
 def export_group(
     document: dict[str, Any],
     group: str,
@@ -368,10 +375,11 @@ def export_group(
     facts = state.get_group(group)
     config = without_keys(read_config(facts), list_implied_keys(declaration, group))
     secrets = {
-        path: key
+        path: name
         for path, reference in references(config).items()
-        if (key := ".".join(map(str, path))) in facts.secrets
-        and (reference.source, reference.name) == (RING, f"{group}/{key}")
+        if reference.source == RING
+        and (name := reference.name.removeprefix(f"{group}/")) in facts.secrets
+        and _is_value_of(declaration, group, ".".join(map(str, path)), name)
     }
     service = group.partition(".")[0]
     usual = document["service"].get(service, {}).get("roles", ())

@@ -97,6 +97,7 @@ from supervisor.features.notifications.message import (
 )
 from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.secrets.versions import name_version
 from supervisor.model.spec.spec import (
     SPEC_KEYS,
     ServiceGroup,
@@ -149,9 +150,14 @@ class SecretKey(Struct, frozen=True):
     group: str
     key: str
     roles: tuple[str, ...]
+    version: int = 0  # secrets/versions.py chooses it.
 
     def __str__(self) -> str:
         return f"{self.group}:{self.key}"
+
+    @property
+    def stored_name(self) -> str:
+        return name_version(self.key, self.version)
 
     @property
     def is_configured(self) -> bool:

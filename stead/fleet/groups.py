@@ -25,6 +25,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.config.secret_reference import references
 from hart.toml import loads
@@ -32,6 +33,7 @@ from stead.fleet.configuration import list_secret_keys, read_config
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import find_last_authors, name_hosts, place_services
 from stead.fleet.ring import RingState
+from stead.fleet.secrets.overlaps import Overlaps
 from stead.fleet.steps import Step
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import (
@@ -64,7 +66,7 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
 
     Attributes:
         requests: What the request to publish says about each group.
-        new_configs: The configurations that the ring does not have, by group.
+        new_configs: The configurations that the ring does not have, by group and round.
         findings: The differences in the ring that the steps leave as they are.
         inherited_removals: What the changes that this one takes over have yet to remove.
     """
@@ -122,6 +124,17 @@ def plan_groups(
         ),
         notes=notes,
     )
+
+
+def add_rounds(plan: GroupPlan, overlaps: Overlaps) -> GroupPlan:
+    """Return the plan with the interim configurations that a changing password needs."""
+    requests, new_configs = dict(plan.requests), dict(plan.new_configs)
+    for name, request in plan.requests.items():
+        texts = overlaps.interim_configs.get(name, ())
+        new_configs |= {f"{name} in round {number}": text for number, text in enumerate(texts, 1)}
+        hashes, servers = tuple(map(hash_text, texts)), overlaps.servers.get(name, ())
+        requests[name] = replace(request, interim_hashes=hashes, after=servers)
+    return replace(plan, requests=requests, new_configs=new_configs)
 
 
 def _find_edit(

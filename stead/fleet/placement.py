@@ -29,6 +29,7 @@ from stead.fleet.protection import choose_protection
 from stead.fleet.reboot_keys import list_reboot_settings
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
+from stead.fleet.secrets.present_values import declare_versions
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
@@ -152,6 +153,7 @@ def build_declaration(
         implied_secrets=fleet.implied_secrets,
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
+        secret_versions=declare_versions(fleet, state),
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,

@@ -23,13 +23,13 @@ from stead.fleet.certificates import CertificatePlan, plan_certificates
 from stead.fleet.checks import find_successors
 from stead.fleet.electors import plan_electors
 from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
-from stead.fleet.groups import GroupPlan, plan_groups
+from stead.fleet.groups import GroupPlan, add_rounds, plan_groups
 from stead.fleet.placement import HostSetup
 from stead.fleet.postgresql_versions import plan_upgrades
 from stead.fleet.ring import RingState
 from stead.fleet.secrets.inputs import Inputs
+from stead.fleet.secrets.overlaps import plan_overlaps
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
-from stead.fleet.secrets.rotation import plan_outages
 from stead.fleet.steps import RISK_ACTION, Step, plan_risk
 from supervisor.features.certificates.messages import CertificateList
 from supervisor.features.fleet.core.declaration import Declaration
@@ -86,9 +86,8 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
 
     @property
     def needs_revision(self) -> bool:
-        """Whether the file must be published, which a rotation alone does not require."""
-        changes = [step for step in self.steps if step.action != RISK_ACTION]
-        return len(changes) > len(self.secrets.rotations)
+        """Whether the file must be published."""
+        return any(step.action != RISK_ACTION for step in self.steps)
 
 
 def build_plan(inputs: PlanInputs) -> FleetPlan:
@@ -101,7 +100,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     certificates = CertificatePlan()
     if not any(item.has_certificates for item in restorations):
         certificates = plan_certificates(inputs.secrets, inputs.certificates)
+    overlaps = plan_overlaps(inputs.secrets, {name: item.config for name, item in verdicts.items()})
     groups = plan_groups(fleet, new, state, verdicts, retry=inputs.retry)
+    groups = add_rounds(groups, overlaps)
     electors = plan_electors(fleet, new, state)
     successors = find_successors(new, state, verdicts)
     steps = [
@@ -119,7 +120,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         *secrets.last_steps,
     ]
     if steps:
-        risks = [*inputs.risks, *secrets.risks, *plan_outages(secrets.inputs, verdicts)]
+        risks = [*inputs.risks, *secrets.risks, *overlaps.risks]
         risks += plan_data_risks(fleet, new, state)
         risks += _plan_unchecked_settings(inputs, groups)
         steps += [replace(risk, is_removal=not inputs.is_rollback) for risk in risks]

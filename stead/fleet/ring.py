@@ -21,7 +21,7 @@ from steadlib.version_check import build_too_old_error
 from supervisor.base.control.messages import Request
 from supervisor.cli import options
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.document import FORMAT
+from supervisor.features.fleet.core.document import UNVERSIONED_FORMAT
 from supervisor.features.fleet.messages import FleetHost, FleetState, GetFleet
 from supervisor.features.fleet.planning_messages import GroupFacts, InspectRing, RingFacts
 from supervisor.ring.remote_commands.client import URL_VARIABLE
@@ -133,7 +133,7 @@ class Ring:
             if error.error_code != ErrorCode.UNKNOWN_COMMAND:
                 raise
             raise build_too_old_error("the supervisor") from None
-        if (fleet := self.send(GetFleet())).format < FORMAT:
+        if (fleet := self.send(GetFleet())).format < UNVERSIONED_FORMAT:
             raise build_too_old_error("the supervisor")
         self.member_id = facts.member_id
         return RingState.build(facts, fleet)

@@ -58,6 +58,10 @@ class FeatureHooks:
         """Return how to replace a secret that the feature keeps equal to other keys, or ""."""
         return ""
 
+    def find_secret_version(self, host: Host, group: str, key: str) -> str:
+        """Return the name of the version to use, if the feature chooses a key's value, or ""."""
+        return ""
+
 
 @cache
 def load_features() -> tuple[FeatureHooks, ...]:

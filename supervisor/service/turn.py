@@ -199,7 +199,6 @@ class Turn(ServicePart):
         )
         # A service that the operator has stopped has nothing to recover from.
         is_stopped = service.machine.state is ServiceState.DOWN and not service.spec.should_run
-        held_s = clock.now() - self._state.began_at
         return TurnInputs(
             member_id=service.host.sys.member_id,
             members=self._members,
@@ -214,7 +213,6 @@ class Turn(ServicePart):
             is_reserved=self.is_reserved,
             is_healthy=is_healthy or is_stopped,
             has_failed=service.machine.outage is not None or bool(service.failing_processes),
-            has_replaced_password=clock.wall() - service.secrets.refused_since <= held_s + POLL_S,
             is_group_known=self._is_group_known,
             exclusion_reason=self._track_exclusion(),
             rollout=self._rollout_role,

@@ -32,6 +32,7 @@ from supervisor.features.fleet.core.backup_rules import get_key_group
 from supervisor.features.fleet.core.declaration import DeclaredBackups
 from supervisor.features.fleet.data.messages import InspectBackups
 from supervisor.model.backups.tasks import Location, NewestBackup
+from supervisor.model.secrets.versions import choose_next_version, name_version
 
 
 def name_key_secret(service: str) -> str:
@@ -48,14 +49,14 @@ def list_backed_up(fleet: FleetFile) -> tuple[str, ...]:
     )
 
 
-def declare_backups(fleet: FleetFile, fingerprint: str) -> FleetFile:
+def declare_backups(fleet: FleetFile, fingerprint: str, access_name: str) -> FleetFile:
     """Return the file with the declaration of its backups, and with their secrets."""
     place = fleet.backups.place
     backups = DeclaredBackups(
         place=place,
         schedule=fleet.backups.schedule,
         key_name=fingerprint,
-        access_name=f"access-{hashlib.sha256(place.encode()).hexdigest()[:12]}",
+        access_name=access_name,
         services=list_backed_up(fleet),
     )
 
@@ -119,7 +120,7 @@ class BackupPreparation:
         matching = [key for key in available if keys.compute_fingerprint(key) == earlier.key_name]
         if earlier.place != fleet.backups.place:
             return self._begin_location(matching or available)
-        fleet = declare_backups(fleet, earlier.key_name)
+        fleet = declare_backups(fleet, earlier.key_name, self._name_access())
         unprovided = self._list_unprovided(fleet)
         if unprovided and not matching:
             problem = "the available one is another" if available else "this machine lacks it"
@@ -130,11 +131,20 @@ class BackupPreparation:
             )
         return self._provide(fleet, matching[0] if matching else "", unprovided)
 
+    def _name_access(self) -> str:
+        """Return the name of the credentials for the location, which a rotation changes."""
+        place, earlier, facts = self._fleet.backups.place, self._earlier, self._inputs.state.facts
+        first_name = f"access-{hashlib.sha256(place.encode()).hexdigest()[:12]}"
+        if ACCESS_SECRET in self._rotated_secrets:
+            return name_version(first_name, choose_next_version([earlier.access_name], facts.now))
+        return earlier.access_name if earlier.place == place else first_name
+
     def _plan_without_key(self) -> FleetFile:
         """Return the file for a caller who may only plan, and therefore cannot read any backup."""
-        fleet = declare_backups(self._fleet, self._earlier.key_name or keys.compute_fingerprint(""))
+        fingerprint = self._earlier.key_name or keys.compute_fingerprint("")
+        fleet = declare_backups(self._fleet, fingerprint, self._name_access())
         names = [*map(name_key_secret, self._list_unprovided(fleet))]
-        if not names:
+        if not names and ACCESS_SECRET not in self._rotated_secrets:
             return fleet
         return replace(fleet, provided_values=dict.fromkeys([*names, ACCESS_SECRET], ""))
 
@@ -154,7 +164,7 @@ class BackupPreparation:
         return fleet
 
     def _provide_all(self, key: str) -> FleetFile:
-        fleet = declare_backups(self._fleet, keys.compute_fingerprint(key))
+        fleet = declare_backups(self._fleet, keys.compute_fingerprint(key), self._name_access())
         return self._provide(fleet, key, fleet.declared_backups.services)
 
     def _list_unprovided(self, fleet: FleetFile) -> list[str]:

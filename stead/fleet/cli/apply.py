@@ -151,9 +151,9 @@ def apply(
         raise FormatError(
             file, "is empty", next="declare its hosts and services, as in docs/tutorials/fleet.md"
         )
-    if rotate and (wait_s == 0 or not is_fleet_file(document)):
-        advice = "omit --wait 0" if wait_s == 0 else "stead config apply --secret GROUP KEY"
-        raise UsageError("--rotate", "needs a fleet file, and waits for its hosts", next=advice)
+    if rotate and not is_fleet_file(document):
+        advice = "stead config apply --secret GROUP KEY"
+        raise UsageError("--rotate", "needs a fleet file", next=advice)
     if not is_fleet_file(document):
         is_option = (
             click.get_current_context().get_parameter_source("selector")

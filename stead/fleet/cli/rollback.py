@@ -1,4 +1,4 @@
-"""The `stead fleet rollback` command, which applies an earlier revision's file and releases.
+"""The `stead fleet rollback` command, which returns to a revision's file, releases and secrets.
 
 The ring records each revision's commit, the hash of its file and its releases. The file's text
 comes from Git, and the releases from the depot, so nothing is built. The hosts stay as they are.
@@ -36,7 +36,26 @@ from supervisor.base import clock
 from supervisor.features.fleet.core.state import FleetRevision
 
 
-def choose_target(history: Sequence[FleetRevision], number: int | None) -> FleetRevision:
+def list_earlier_secrets(history: Sequence[FleetRevision], target: FleetRevision) -> dict[str, int]:
+    """Return the version that a revision had for each GROUP:KEY that a later one has changed."""
+    versions: dict[str, int] = {}
+    for item in reversed(history):
+        if item.revision > target.revision:
+            versions |= item.replaced_secrets
+    return versions
+
+
+def _list_other_secrets(
+    history: Sequence[FleetRevision], target: FleetRevision, present: Mapping[str, int]
+) -> dict[str, int]:
+    """Return those of a revision's versions that differ from the present ones."""
+    earlier = list_earlier_secrets(history, target)
+    return {key: version for key, version in earlier.items() if version != present.get(key, 0)}
+
+
+def choose_target(
+    history: Sequence[FleetRevision], number: int | None, secret_versions: Mapping[str, int]
+) -> FleetRevision:
     """Return the revision to return to. `history` starts with the oldest one.
 
     Without a number, that is the last good revision with another state, before the present commit
@@ -48,9 +67,14 @@ def choose_target(history: Sequence[FleetRevision], number: int | None) -> Fleet
             if revision.revision == number:
                 return revision
         raise NotFoundError(f"revision {number}", "is not recorded", next="stead fleet releases")
-    # A state is the hash of the file and the releases. Without a hash, each revision is unique.
+    # A state is the hash of the file, the releases and the versions of the secrets. Without a hash,
+    # each revision is unique.
     states = [
-        (item.checkout.file_hash if item.checkout else item.revision, item.releases)
+        (
+            item.checkout.file_hash if item.checkout else item.revision,
+            item.releases,
+            _list_other_secrets(history, item, secret_versions),
+        )
         for item in history
     ]
     commits = [item.checkout.commit if item.checkout else "" for item in history]
@@ -120,7 +144,7 @@ def _put_hosts(table: Mapping[str, Any], hosts: Mapping[str, list[str]]) -> dict
 @yes_option
 @json_option
 def rollback(number: int | None, selector: str, *, dry_run: bool, yes: bool, as_json: bool) -> int:
-    """Apply the file and the releases of the revision that `stead releases` lists as NUMBER.
+    """Apply the file, releases and secrets of the revision that `stead releases` lists as NUMBER.
 
     Without NUMBER, return to the last good revision before the present one. Nothing is built, and
     the set of hosts, the data and your working tree stay as they are. The next `stead apply`
@@ -128,7 +152,8 @@ def rollback(number: int | None, selector: str, *, dry_run: bool, yes: bool, as_
     this command as `stead rollback`.
     """
     present = select_fleet(selector, has_raw_output=True)
-    target = choose_target(fetch_fleet_state(present).history, number)
+    state = fetch_fleet_state(present)
+    target = choose_target(state.history, number, state.declaration.secret_versions)
     text = read_applied_text(present.path, target)
     assert target.checkout is not None
     say(f"returning to revision {target.revision}, from commit {target.checkout}")
@@ -146,6 +171,7 @@ def rollback(number: int | None, selector: str, *, dry_run: bool, yes: bool, as_
         wait_s=FLEET_WAIT_S,
         clone=Clone(present.path, replace(target.checkout, by=user_name)),
         builds=BuildOptions(pinned=target.releases),
+        earlier_secrets=list_earlier_secrets(state.history, target),
         may_undo=True,
     )
     return apply_anywhere(fleet, options)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hart.runtime.local_files import SQL_SERVERS
+from hart.runtime.server_login import name_interim_login
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.settings import Inputs
 from steadlib.errors import ConflictError
@@ -37,5 +38,7 @@ def _iter_deleted_accounts(inputs: Inputs, completed: FleetFile, name: str) -> I
         path = ("accounts", account)
         is_in_file = inputs.read_stated(name, path) or any(other[:2] == path for other in paths)
         is_kept = is_in_file or inputs.is_chosen(name, (*path, "password"))
-        if not is_kept and not table.get("disabled"):
+        # An interim login has the account's new password, so it gives nobody else access.
+        is_interim = account == name_interim_login(table.get("role", ""))
+        if not is_kept and not is_interim and not table.get("disabled"):
             yield account

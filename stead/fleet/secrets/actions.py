@@ -36,7 +36,7 @@ class NewValue(Struct, frozen=True, kw_only=True):
 class CopiedValue(Struct, frozen=True, kw_only=True):
     """A value that `reader` decrypts from the key `source`."""
 
-    source: SecretKey
+    source: SecretKey  # With its present version.
     reader: str
 
 
@@ -48,7 +48,7 @@ class Destination(Struct, frozen=True, kw_only=True):
 class StoreValue(Action, frozen=True, kw_only=True):
     value: NewValue | CopiedValue
     destinations: tuple[Destination, ...]
-    takes_effect: bool  # Whether something uses these keys already, or as soon as they exist.
+    takes_effect: bool = False  # Only a permit secret does, which therefore awaits the publication.
 
 
 class AddHosts(Action, frozen=True, kw_only=True):
@@ -78,12 +78,6 @@ class WriteRules(Action, frozen=True, kw_only=True):
     text: str
     author: str
     permit_readers: frozenset[str]  # The hosts that need the permit secret that the rules create.
-
-
-class RotateSecret(Action, frozen=True, kw_only=True):
-    value: NewValue
-    stages: tuple[tuple[SecretKey, ...], ...]  # The keys that change together, in their order.
-    awaits_configuration: bool  # Whether a server must first receive a key that is new.
 
 
 class RemoveHosts(Action, frozen=True, kw_only=True):

@@ -127,7 +127,7 @@ def plan_known_secrets(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple
                 # A key cannot be rotated, but it is useless without the access to the location.
                 is_remote = not inputs.declaration.backups.place.startswith(("/", "file:"))
                 declared.update([ACCESS_SECRET] if is_remote else [])
-            elif name := inputs.declaration.secret_names.get(location):
+            elif name := inputs.declaration.find_secret_name(removal.group, key):
                 declared.add(name)
             elif key != PERMIT_SECRET and not key.startswith(RESTRICTION_PREFIX):  # No values.
                 others.add(location)

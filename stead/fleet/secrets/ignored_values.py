@@ -58,7 +58,7 @@ def _read_variable(inputs: Inputs, name: str) -> str:
 
 
 def _list_readers(inputs: Inputs, name: str) -> set[str]:
-    stored = filter(None, map(inputs.find_secret, inputs.fleet.secrets[name].keys))
+    stored = filter(None, map(inputs.find_version, inputs.fleet.secrets[name].keys))
     return {reader for secret in stored for reader in secret.readers}
 
 
@@ -69,10 +69,10 @@ def _compare(ring: Ring, inputs: Inputs, values: Mapping[str, str]) -> dict[str,
     while reader := inputs.choose_contact(unasked):
         unasked.remove(reader)
         names = {
-            f"{key.group}/{key.key}": name
+            f"{key.group}/{key.stored_name}": name
             for name in values
             for key in inputs.fleet.secrets[name].keys
-            if name not in results and (stored := inputs.find_secret(key))
+            if name not in results and (stored := inputs.find_version(key))
             if reader in stored.readers
         }
         with suppress(SteadError):  # For example, the reader has Stead 0.5.0.

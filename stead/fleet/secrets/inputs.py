@@ -21,9 +21,11 @@ from stead.fleet.aws_roles import AwsRole
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import RingState
+from stead.fleet.secrets.present_values import name_present_value
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupFacts, SecretFacts
+from supervisor.model.secrets.versions import split_name
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 RULES_HEADER: Final = "# Written by stead apply from the fleet file.\n"
@@ -42,7 +44,26 @@ class Inputs(Struct, frozen=True, kw_only=True):
     rotated_secrets: tuple[str, ...] = ()
 
     def find_secret(self, key: SecretKey) -> SecretFacts | None:
-        return self.state.get_group(key.group).secrets.get(key.key)
+        """Return the value that a key has before this apply."""
+        name = name_present_value(self.state, key.group, key.key)
+        return self.state.get_group(key.group).secrets.get(name)
+
+    def find_version(self, key: SecretKey) -> SecretFacts | None:
+        """Return the value of the version that a key names."""
+        return self.state.get_group(key.group).secrets.get(key.stored_name)
+
+    def replaces_value(self, name: str) -> bool:
+        """Return whether a secret is rotated, and has a value to replace."""
+        keys = self.fleet.secrets[name].keys if name in self.rotated_secrets else ()
+        return any(map(self.find_secret, keys))
+
+    def restores_value(self, name: str) -> bool:
+        """Return whether a secret returns to an earlier value, as in a rollback."""
+        keys = self.fleet.secrets[name].keys
+        pairs = [(self.find_secret(key), self.find_version(key)) for key in keys]
+        return any(
+            present and wanted and present.stamp != wanted.stamp for present, wanted in pairs
+        )
 
     def is_in_use(self, key: SecretKey) -> bool:
         """Return whether a stored configuration or the published declaration refers to a key."""
@@ -75,7 +96,7 @@ class GroupAccess(Struct, frozen=True, kw_only=True):
     """The access that the file wants for one group, next to the group's present `facts`.
 
     Attributes:
-        declared_keys: The keys that the file's [secret] tables have in this group.
+        declared_keys: The names of the present and the next values of the file's keys.
         hosts: The listed hosts that have one of the roles and are in the ring.
         role_keys: The keys of the AWS roles among the roles.
         instances: The members that have proved that they have one of those keys.
@@ -110,7 +131,8 @@ def list_access(inputs: Inputs) -> dict[str, GroupAccess]:
     """Return the access for each group that has a service or a secret in the file."""
     declared_keys: dict[str, set[str]] = {}
     for key in inputs.fleet.secret_keys:
-        declared_keys.setdefault(key.group, set()).add(key.key)
+        names = key.stored_name, name_present_value(inputs.state, key.group, key.key)
+        declared_keys.setdefault(key.group, set()).update(names)
     return {
         group: _build_access(inputs, group, roles, frozenset(declared_keys.get(group, ())))
         for group, roles in inputs.fleet.reader_roles.items()
@@ -129,6 +151,18 @@ def _omit_former_locations(
     return replace(facts, secrets=secrets)
 
 
+def _omit_lost_versions(inputs: Inputs, group: str, facts: GroupFacts) -> GroupFacts:
+    """Omit the values that the file has left for another version, if no host can pass them on."""
+    wanted = {key.key: key.stored_name for key in inputs.fleet.secret_keys if key.group == group}
+    secrets = {
+        name: secret
+        for name, secret in facts.secrets.items()
+        if wanted.get(split_name(name)[0], name) == name
+        or any(map(inputs.state.is_reachable, secret.readers))
+    }
+    return replace(facts, secrets=secrets)
+
+
 def _build_access(
     inputs: Inputs, group: str, roles: tuple[str, ...], declared_keys: frozenset[str]
 ) -> GroupAccess:
@@ -143,7 +177,8 @@ def _build_access(
     if rules and not state.facts.has_role_key:
         candidates = filter(state.is_reachable, hosts & inputs.sockets)
         keeper = min(candidates, default=state.facts.member_id)
-    facts, role_keys = state.get_group(group), frozenset(state.list_role_keys(roles))
+    facts = _omit_lost_versions(inputs, group, state.get_group(group))
+    role_keys = frozenset(state.list_role_keys(roles))
     if is_key_group(group):
         facts = _omit_former_locations(facts, declared_keys, hosts | role_keys)
     return GroupAccess(

@@ -3,15 +3,13 @@
 A secret is stored under *keys* of the groups' configurations, such as `db.default:password`. Its
 *readers* are the hosts that can decrypt it, and only a reader can add another.
 
-`stead apply` takes effect when it publishes the file to the ring, so the actions have four phases:
+`stead apply` takes effect when it publishes the file to the ring, so the actions have three phases:
 
-1. Before the publication, the command stores the values that nothing uses yet. If the file gives
-   `web2` a secret that `web1` reads, it also leaves a *consent* on `web1`: the permission to add
-   `web2`. The published file alone must not add readers, because any token can publish one.
-2. After the publication, `web1` adds `web2`. The command then stores the values that running
-   services use at once, and gives AWS roles their access.
-3. Secrets are rotated.
-4. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
+1. Before the publication, the command stores all new values, under names that nothing uses yet. If
+   the file gives `web2` a secret that `web1` reads, it also leaves a *consent* on `web1`: the
+   permission to add `web2`. The file alone must not add readers, because any token can publish one.
+2. After the publication, `web1` adds `web2`, and the command gives AWS roles their access.
+3. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
 
 Each action follows from the ring's state, so a repeated command resumes an interrupted one.
 """
@@ -33,19 +31,20 @@ from stead.fleet.secrets.actions import (
     Removal,
     RemoveHosts,
     RemoveInstances,
-    RotateSecret,
     StopAlerts,
     StoreValue,
+    WriteRules,
     combine,
 )
 from stead.fleet.secrets.inputs import GroupAccess, Inputs, list_access
 from stead.fleet.secrets.new_readers import plan_new_readers
+from stead.fleet.secrets.present_values import name_present_value
 from stead.fleet.secrets.values import ValuePlanner
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError
+from supervisor.features.fleet.secrets.rules import list_webhook_values
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
     URL_SECRET_NAME,
 )
 
@@ -54,11 +53,11 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     """The actions for a file's secrets, by the time at which they run."""
 
     inputs: Inputs
-    unused_values: tuple[StoreValue, ...]  # Phase 1: the values that nothing uses yet.
+    unused_values: tuple[StoreValue, ...]  # Phase 1.
     new_hosts: tuple[AddHosts, ...]  # The consents in phase 1, and the wait for them in phase 2.
-    follow_ups: tuple[FollowUp, ...]  # Phase 2: the other values, and the access of AWS roles.
-    rotations: tuple[RotateSecret, ...]  # Phase 3.
-    removals: tuple[Removal, ...]  # Phase 4.
+    follow_ups: tuple[FollowUp, ...]  # Phase 2: the access of AWS roles.
+    removals: tuple[Removal, ...]  # Phase 3.
+    returns: tuple[Step, ...]  # The secrets that the revision takes back to an earlier value.
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
     risks: tuple[Step, ...]
     notes: tuple[str, ...]
@@ -67,29 +66,28 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     @property
     def first_steps(self) -> list[Step]:
         """The steps that give hosts their secrets, which the plan shows before the services."""
-        return [action.step for action in (*self.new_hosts, *self.unused_values, *self.follow_ups)]
+        actions = (*self.new_hosts, *self.unused_values, *self.follow_ups)
+        return [*(action.step for action in actions), *self.returns]
 
     @property
     def last_steps(self) -> list[Step]:
-        return [action.step for action in (*self.rotations, *self.removals)]
-
-    @property
-    def rotation_awaits_configuration(self) -> bool:
-        return any(action.awaits_configuration for action in self.rotations)
+        return [action.step for action in self.removals]
 
     def list_new_values(self) -> list[NewValue]:
         """Return the values that the command must obtain, one for each secret."""
-        actions = (*self.unused_values, *self.follow_ups, *self.rotations)
-        values = (item.value for item in actions if isinstance(item, StoreValue | RotateSecret))
+        actions = (*self.unused_values, *self.follow_ups)
+        values = (item.value for item in actions if isinstance(item, StoreValue))
         return list({value.name: value for value in values if isinstance(value, NewValue)}.values())
 
 
 def plan_secrets(inputs: Inputs) -> SecretPlan:
     """Return the plan. Raise an error if the file or an option can never be applied like this."""
+    rotation.require_known_secrets(inputs)
     reader_rules.require_matching_roles(inputs)
     access = list_access(inputs)
     key_obstacles = instance_readers.check_role_keys(inputs, access)
-    rotations = combine(rotation.plan_rotation(inputs, name) for name in inputs.rotated_secrets)
+    rotated = filter(inputs.replaces_value, inputs.rotated_secrets)
+    rotations = combine(rotation.plan_rotation(inputs, access, name) for name in rotated)
     value_planner = ValuePlanner(inputs, access)
     # In a locked ring, a host needs a permit to run a group. An AWS instance is not listed in the
     # file, so its permit is that it can read a generated secret, which is stored like any other.
@@ -104,23 +102,28 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
     removals = plan_removals(inputs, access, replaced)
     parts: list[Planned[Action]] = [readers, values, aws_access, rotations, removals]
     summary = combine(parts)
+    admission_obstacles = rotation.check_admissions(inputs, _list_closing_groups(summary.actions))
     return SecretPlan(
         inputs=inputs,
-        unused_values=tuple(action for action in values.actions if not action.takes_effect),
+        unused_values=tuple(
+            rotation.name_access_rotation(inputs, action)
+            for action in (*values.actions, *rotations.actions)
+            if not action.takes_effect
+        ),
         new_hosts=tuple(action for action in readers.actions if isinstance(action, AddHosts)),
         follow_ups=(
             *(action for action in readers.actions if not isinstance(action, AddHosts)),
             *(action for action in values.actions if action.takes_effect),
             *aws_access.actions,
         ),
-        rotations=rotations.actions,
         removals=removals.actions,
-        obstacles=(*key_obstacles, *summary.obstacles),
+        returns=tuple(rotation.plan_returns(inputs)),
+        obstacles=(*key_obstacles, *summary.obstacles, *admission_obstacles),
         risks=former_readers.plan_known_secrets(
             inputs, [action for action in removals.actions if isinstance(action, RemoveHosts)]
         ),
         notes=(*summary.notes, *_explain_removals(inputs, access, removals.actions)),
-        drift=(*summary.drift, *rotation.list_diverged(inputs, replaced)),
+        drift=(*summary.drift, *rotation.list_diverged(inputs)),
     )
 
 
@@ -134,8 +137,17 @@ def _list_replaced_keys(
         keys += [key for key in inputs.fleet.secrets[name].keys if value_planner.is_lost(name, key)]
     by_group: dict[str, set[str]] = {group: set() for group in inputs.fleet.reader_roles}
     for key in keys:
-        by_group[key.group].add(key.key)
+        by_group[key.group].add(key.stored_name)
     return {group: frozenset(names) for group, names in by_group.items()}
+
+
+def _list_closing_groups(actions: Iterable[Action]) -> set[str]:
+    """Return the groups that stop admitting some AWS instances."""
+    return {
+        action.group
+        for action in actions
+        if isinstance(action, DeleteRules | RemoveInstances | WriteRules) and action.step.is_removal
+    }
 
 
 def _plan_aws_access(
@@ -182,13 +194,13 @@ def _explain_removals(
 
 def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:
     secrets = inputs.state.get_group(SECRETS_GROUP).secrets
-    webhook = secrets.get(URL_SECRET_NAME)
+    url_name = name_present_value(inputs.state, SECRETS_GROUP, URL_SECRET_NAME)
+    webhook = secrets.get(url_name)
     # A stamp is the time at which a value was set. A webhook with another stamp than the one that
     # the file has withdrawn was stored by an operator since, and stays.
     stamp = inputs.declaration.withdrawn_webhook_stamp
     if not stamp or webhook is None or webhook.stamp != stamp:
         return Planned()
     step = Step("remove", "alerts", "are not in the file; the webhook is deleted", is_removal=True)
-    # The webhook goes last, because it tells a repeated command that work is left.
-    keys = tuple(key for key in (SIGNING_SECRET_NAME, URL_SECRET_NAME) if key in secrets)
+    keys = tuple(list_webhook_values(secrets, url_name))
     return Planned(actions=(StopAlerts(step=step, keys=keys),))

@@ -1,113 +1,92 @@
-"""Plan the rotation of a secret, and find secrets whose keys may have different values.
+"""Plan the new value of a rotated secret, and find secrets whose keys may have different values.
 
-- A rotation follows the publication at once. It does not wait for the services, because they may be
-  failing with the old value.
-- The new value is encrypted for named readers, and never for a host that the file removes.
-- A server that accepts a second value under `second_KEY` gets the new value there first. Its
-  clients follow, and the server's `KEY` changes last. All other keys change together.
-- The value is stored without a fallback, because a rollback would restore only one of the keys.
+A rotation only stores a new version, which the revision then rolls out like any other setting. The
+value is encrypted for named readers, and never for a host that the file removes.
 
-For example, Redis gets the new value as `second_password`, then its clients switch, and then its
-`password` changes. At no time does a client have a password that Redis refuses.
-
-A secret's *keys* are the configuration keys that share its value, and a *stage* is a set of keys
-that change together. A value's *stamp* is the time at which it was set. Keys that were stored
-together have the same stamp, so the command can compare them without reading a value.
+A secret's *keys* are the configuration keys that share its value. A value's *stamp* is the time at
+which it was set. Keys that were stored together have the same stamp, so the command can compare
+them without reading a value.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.fleet_file import SecretKey, to_variable
 from stead.fleet.placement import list_pinned
-from stead.fleet.secrets.actions import NewValue, Planned, RotateSecret
+from stead.fleet.secrets.actions import Destination, NewValue, Planned, StoreValue
 from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
-from stead.fleet.steps import Step, plan_risk
+from stead.fleet.steps import Step
 from stead.fleet.takeover import list_running
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.planning_messages import GroupVerdict
 from supervisor.features.fleet.secrets import rules
 from supervisor.features.fleet.secrets.rules import Departure
 
 
-def to_second_key(key: SecretKey) -> SecretKey:
-    """Return the key under which a server may accept another value, as Redis does."""
-    table, dot, name = key.key.rpartition(".")
-    return replace(key, key=f"{table}{dot}second_{name}")
-
-
-def order_keys(keys: Sequence[SecretKey]) -> tuple[tuple[SecretKey, ...], ...]:
-    """Return the stages of a rotation."""
-    servers = tuple(key for key in keys if to_second_key(key) in keys)
-    seconds = tuple(map(to_second_key, servers))
-    clients = tuple(key for key in keys if key not in servers and key not in seconds)
-    return tuple(stage for stage in (seconds, clients, servers) if stage)
-
-
-def plan_rotation(inputs: Inputs, name: str) -> Planned[RotateSecret]:
-    """Plan one rotation, or raise UsageError if the file has no such secret."""
+def require_known_secrets(inputs: Inputs) -> None:
+    """Raise UsageError if the file lacks a secret that is to be rotated."""
     fleet = inputs.fleet
-    if (secret := fleet.secrets.get(name)) is None:
-        cause = f"is not in {fleet.source}{did_you_mean(name, fleet.secrets)}"
-        raise UsageError(f"secret {name}", cause, next="name one of its [secret] tables")
+    for name in inputs.rotated_secrets:
+        if name not in fleet.secrets:
+            cause = f"is not in {fleet.source}{did_you_mean(name, fleet.secrets)}"
+            raise UsageError(f"secret {name}", cause, next="name one of its [secret] tables")
+
+
+def plan_rotation(
+    inputs: Inputs, access: Mapping[str, GroupAccess], name: str
+) -> Planned[StoreValue]:
+    """Plan the new value of a secret that has one."""
+    secret = inputs.fleet.secrets[name]
     source = "generate a value" if secret.is_generated else "ask"
     if name in inputs.supplied_secrets:
         source = f"use {to_variable(name)}, which must hold a new value,"
-    stages = order_keys(secret.keys)
-    order = ", then ".join(" and ".join(map(str, keys)) for keys in stages)
-    reason = f"{source} for {order}; the old value is lost, as is any data encrypted with it"
-    if name == ACCESS_SECRET:
-        reason = (
-            "the hosts get new credentials for the backup location; revoke the old ones afterwards"
-        )
-    # Clients may switch only when the server has its second key, unless they fail anyway.
-    has_new_second_key = len(stages) > 1 and not all(map(inputs.is_in_use, stages[0]))
-    action = RotateSecret(
+    keys = " and ".join(map(str, secret.keys))
+    reason = f"{source} for {keys}; data that is encrypted with the old value becomes unreadable"
+    action = StoreValue(
         step=Step("rotate", f"secret {name}", reason, is_removal=True),
         value=NewValue(name=name, first_key=secret.keys[0], may_generate=secret.is_generated),
-        stages=stages,
-        awaits_configuration=has_new_second_key and _are_serving(inputs, secret.keys),
+        destinations=tuple(
+            Destination(key=key, readers=list_next_readers(inputs, access[key.group], key))
+            for key in secret.keys
+        ),
     )
-    obstacles = (*check_reachable(inputs, name), *_check_former_keys(inputs, name))
-    return Planned(actions=(action,), obstacles=obstacles)
+    return Planned(actions=(action,), obstacles=check_reachable(inputs, name))
 
 
-def _check_former_keys(inputs: Inputs, name: str) -> tuple[ConflictError, ...]:
-    """Refuse a rotation that would miss a key from an earlier file.
-
-    For example, the file has renamed `db.password` to `db.secret`, but a freeze delays that change.
-    The group still reads `db.password`, which would keep the old value.
-    """
-    state, keys = inputs.state, inputs.fleet.secrets[name].keys
-    stamps = {facts.stamp for key in keys if (facts := inputs.find_secret(key))}
-    declared = {*state.fleet.declaration.secret_names, *inputs.declaration.secret_names}
-    # An undeclared key with the same stamp has the same value. `file_keys` are the keys that a
-    # fleet file has set in the configuration that the group runs.
-    missed = [
-        f"{group}:{key}"
-        for group, facts in sorted(state.facts.groups.items())
-        for key, secret in facts.secrets.items()
-        if facts.members and secret.stamp in stamps and key.split(".") in facts.file_keys
-        if f"{group}:{key}" not in declared
-    ]
-    if not missed or not state.fleet.open_changes:
-        return ()
-    cause = f"cannot be rotated while {summarize_names(missed)} from an earlier file is in use"
-    advice = "finish or revert the change that renames or removes that key, and rotate then"
-    return (ConflictError(f"secret {name}", cause, next=advice),)
+def name_access_rotation(inputs: Inputs, store: StoreValue) -> StoreValue:
+    """Show new credentials for the backups as a rotation. To the planner, they are a new key."""
+    if ACCESS_SECRET not in inputs.rotated_secrets or not isinstance(store.value, NewValue):
+        return store
+    if store.value.name != ACCESS_SECRET:
+        return store
+    reason = "the hosts get new credentials for the backup location; revoke the old ones afterwards"
+    return replace(store, step=Step("rotate", f"secret {ACCESS_SECRET}", reason, is_removal=True))
 
 
-def _are_serving(inputs: Inputs, keys: Sequence[SecretKey]) -> bool:
-    groups = (inputs.state.get_group(key.group) for key in keys)
-    return all(set(group.members) <= set(group.serving) for group in groups)
+def plan_returns(inputs: Inputs) -> Iterator[Step]:
+    """Yield a step for each secret that returns to an earlier value."""
+    for name in filter(inputs.restores_value, inputs.fleet.secrets):
+        yield Step("revert", f"secret {name}", "its earlier value is used again", is_removal=True)
+
+
+def check_admissions(inputs: Inputs, groups: Collection[str]) -> tuple[ConflictError, ...]:
+    """Refuse to rotate in `groups`, whose AWS readers lose their access only after this apply."""
+    return tuple(
+        ConflictError(
+            f"secret {name}",
+            "cannot be rotated while AWS instances that lose their access could still read it",
+            next="apply the file without --rotate first",
+        )
+        for name in inputs.rotated_secrets
+        if any(key.group in groups for key in inputs.fleet.secrets[name].keys)
+    )
 
 
 def check_reachable(inputs: Inputs, name: str) -> tuple[UnavailableError, ...]:
@@ -160,36 +139,17 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
     return access.hosts.union(access.role_keys, instances, kept)
 
 
-def plan_outages(inputs: Inputs, verdicts: Mapping[str, GroupVerdict]) -> Iterator[Step]:
-    """Yield a risk for each rotation whose old and new values cannot overlap."""
-    for name in inputs.rotated_secrets:
-        keys = inputs.fleet.secrets[name].keys
-        if len(keys) == 1 or len(order_keys(keys)) > 1:
-            continue
-        advice = "see docs/reference/fleet-file.md#rotation"
-        for key in map(to_second_key, keys):
-            if key.group in verdicts and key.key in verdicts[key.group].declared_keys:
-                advice = f'add "{key}" to its keys'
-        reason = f"requests can fail until all services have the new secret {name}"
-        yield plan_risk("failed requests", reason, advice)
-
-
-def list_diverged(inputs: Inputs, replaced: Mapping[str, frozenset[str]]) -> Iterator[str]:
-    """Describe the secrets whose keys were not stored together. Only readers see the values.
-
-    `replaced` has the keys that get another value in this command, by group.
-    """
+def list_diverged(inputs: Inputs) -> Iterator[str]:
+    """Describe the secrets whose keys were not stored together. Only readers see the values."""
     if list_running(inputs.fleet, inputs.state):
         return  # The fleet first takes over running services, which compares their values.
     for name, secret in inputs.fleet.secrets.items():
         stamps = {
             str(key): facts.stamp
             for key in secret.keys
-            if (facts := inputs.find_secret(key))
-            and inputs.is_in_use(key)
-            and key.key not in replaced[key.group]
+            if (facts := inputs.find_version(key)) and inputs.is_in_use(key)
         }
-        if name not in inputs.rotated_secrets and len(set(stamps.values())) > 1:
+        if len(set(stamps.values())) > 1:
             yield (
                 f"the keys of the secret {name} may differ, because "
                 f"{max(stamps, key=stamps.__getitem__)} was set separately; next: "

@@ -1,12 +1,9 @@
 """Send the requests that carry out a plan for secrets.
 
-1. Before the declaration is published, the runner obtains the new values, and stores those that
-   nothing uses yet. It leaves a *consent*, the permission to add certain hosts, with present
-   readers.
-2. After the publication, it waits until those hosts are readers, stores the values that take effect
-   at once, and gives AWS roles their access.
-3. It rotates secrets, in *stages* of configuration keys that change together.
-4. Once the hosts have converged, it removes the readers that have lost their roles.
+1. Before the declaration is published, the runner obtains and stores the new values. It leaves a
+   *consent*, the permission to add certain hosts, with present readers.
+2. After the publication, it waits until those hosts are readers, and gives AWS roles their access.
+3. Once the hosts have converged, it removes the readers that have lost their roles.
 
 A value's *stamp* is the time at which it was set. An *excluded* reader is recorded as removed, and
 the remaining readers then encrypt the secrets again without it.
@@ -14,7 +11,7 @@ the remaining readers then encrypt the secrets again without it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final, assert_never
 
@@ -23,7 +20,6 @@ from msgspec.structs import replace
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.placement import HostSetup
 from stead.fleet.ring import Ring, RingState
-from stead.fleet.secrets import rotation
 from stead.fleet.secrets.actions import (
     AddHosts,
     AddRoleKeys,
@@ -34,7 +30,6 @@ from stead.fleet.secrets.actions import (
     Removal,
     RemoveHosts,
     RemoveInstances,
-    RotateSecret,
     StopAlerts,
     StoreValue,
     WriteRules,
@@ -43,28 +38,23 @@ from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.plan import SecretPlan, plan_removals
 from stead.fleet.secrets.sources import list_supplied_secrets, obtain_value
 from stead.fleet.steps import StepLog
-from steadlib.cli.console import say
 from steadlib.errors import (
     ConflictError,
     NotFoundError,
     UnavailableError,
-    joined,
 )
-from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.options import get_login_name
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.messages import AwaitFleet
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
     ConsentToReaders,
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
-    StoreFleetSecrets,
 )
 from supervisor.features.notifications.message import SECRETS_GROUP
-from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
+from supervisor.model.messages.config import ChangeSecretReaders
 
 # A host changes readers within seconds. This allows for one takeover by another host.
 READERS_WAIT_S: Final = 30.0
@@ -120,22 +110,19 @@ class SecretRunner:
             with self._log.running(action.step):
                 self._follow_up(action)
 
-    def rotate(self, wait_s: float) -> None:
-        """Rotate the secrets, and wait until the services have each new value."""
-        rotations = self._plan.rotations
-        groups = {key.group for action in rotations for stage in action.stages for key in stage}
-
-        def stops_admission(removal: Removal) -> bool:
-            return isinstance(removal, DeleteRules | RemoveInstances) and removal.group in groups
-
-        self._run_removals(stops_admission)  # Instances would otherwise obtain the new values.
-        for action in rotations:
-            with self._log.running(action.step):
-                self._rotate(action, wait_s)
-
     def remove_access(self) -> None:
-        """Finish the removals that the hosts have not. Call this once the hosts have converged."""
-        self._run_removals(lambda _: True)
+        """Finish the removals that the hosts have not. Call this once the hosts have converged.
+
+        The confirmed removals are planned again, because hosts have come and gone since.
+        """
+        confirmed = {str(action.step) for action in self._plan.removals}
+        if not confirmed:
+            return
+        inputs = self._fetch_inputs()
+        for action in plan_removals(inputs, list_access(inputs), replaced={}).actions:
+            if str(action.step) in confirmed:
+                with self._log.running(action.step):
+                    self._remove(action)
 
     def _fetch_inputs(self) -> Inputs:
         inputs = self._plan.inputs
@@ -207,87 +194,26 @@ class SecretRunner:
         for destination in action.destinations:
             key, recipients = destination.key, state.to_recipients(destination.readers)
             if isinstance(value, CopiedValue):
-                source = f"{value.source.group}/{value.source.key}"
+                source = f"{value.source.group}/{value.source.stored_name}"
                 copy = CopyFleetSecret(
-                    group=key.group, key=key.key, source=source, readers=recipients
+                    group=key.group, key=key.stored_name, source=source, readers=recipients
                 )
                 self._ring.send_to(value.reader, copy)
-                continue
-            sealed = self._seal(key, value.name, recipients, state.facts.now)
-            if sealed.revision:  # The key already has a record, which this overwrites.
-                was_in_use = self._plan.inputs.is_in_use(key)
-                self._require_unchanged(key, may_be_in_use=action.takes_effect or was_in_use)
-            self._ring.send(
-                StoreFleetSecret(
-                    group=key.group, key=key.key, body=sealed.body, revision=sealed.revision
-                )
-            )
+            else:
+                self._store_new_value(key, self._values[value.name], recipients)
 
-    def _seal(
-        self,
-        key: SecretKey,
-        name: str,
-        hosts: Sequence[str],
-        stamp: float,
-        *,
-        is_shared: bool = False,
-    ) -> StoreSecret:
-        """Encrypt the new value of the secret `name` on this machine, for these readers."""
-        readers = fetch_named_readers(self._ring.send, key.group, key.key, hosts)
-        value, author = self._values[name], get_login_name()
-        return seal_value(key.key, value, readers, by=author, at=stamp, is_shared=is_shared)
-
-    def _require_unchanged(self, key: SecretKey, *, may_be_in_use: bool) -> None:
-        """Raise ConflictError if another command has stored or begun to use a key meanwhile."""
-        inputs = self._fetch_inputs()
-        planned, current = self._plan.inputs.find_secret(key), inputs.find_secret(key)
-        if current is None:
-            return
-        has_other_value = planned is None or planned.stamp != current.stamp
-        if has_other_value or (inputs.is_in_use(key) and not may_be_in_use):
-            raise ConflictError(f"secret {key}", "has just been stored by another command")
-
-    def _rotate(self, action: RotateSecret, wait_s: float) -> None:
-        """Store the new value stage by stage, and wait for the services after each stage."""
-        name, stamp = action.value.name, self._ring.fetch_state().facts.now
-        # With several stages, the old value keeps working until all its users have switched.
-        is_shared = len(action.stages) == 1 and len({key.group for key in action.stages[0]}) > 1
-        for keys in action.stages:
-            inputs = self._fetch_inputs()  # Instances may have launched during the last stage.
-            if obstacles := rotation.check_reachable(inputs, name):
-                raise joined(obstacles)
-            say(f"changing {', '.join(map(str, keys))}")
-            access, values = list_access(inputs), []
-            for key in keys:
-                readers = rotation.list_next_readers(inputs, access[key.group], key)
-                recipients = inputs.state.to_recipients(readers)
-                sealed = self._seal(key, name, recipients, stamp, is_shared=is_shared)
-                # The readers are named, so a concurrent change of readers is no conflict.
-                values.append(StoreFleetSecret(group=key.group, key=key.key, body=sealed.body))
-            self._store_together(values)
-            stamps = {f"{key.group}/{key.key}": stamp for key in keys}
-            revision = inputs.state.fleet.revision
-            self._ring.send(AwaitFleet(revision=revision, wait_s=wait_s, secret_stamps=stamps))
-
-    def _store_together(self, values: list[StoreFleetSecret]) -> None:
-        """Use one request, unless the values are too large."""
-        fits = sum(len(value.body) for value in values) <= CONTROL_FRAME_MAX // 2
-        if fits:
-            self._ring.send(StoreFleetSecrets(values=values))
-            return
-        for value in values:
-            self._ring.send(value)
-
-    def _run_removals(self, is_selected: Callable[[Removal], bool]) -> None:
-        """Plan the confirmed removals again and run them, as hosts have come and gone since."""
-        confirmed = {str(action.step) for action in self._plan.removals if is_selected(action)}
-        if not confirmed:
-            return
-        inputs = self._fetch_inputs()
-        for action in plan_removals(inputs, list_access(inputs), replaced={}).actions:
-            if str(action.step) in confirmed:
-                with self._log.running(action.step):
-                    self._remove(action)
+    def _store_new_value(self, key: SecretKey, value: str, recipients: Sequence[str]) -> None:
+        """Encrypt a value on this machine, and store it unless another command was faster."""
+        inputs, name = self._plan.inputs, key.stored_name
+        readers = fetch_named_readers(self._ring.send, key.group, name, recipients)
+        if readers.revision:  # The name has a record, which may also be a deletion.
+            planned, current = inputs.find_version(key), self._fetch_inputs().find_version(key)
+            if current is not None and (planned is None or planned.stamp != current.stamp):
+                raise ConflictError(f"secret {key}", "has just been stored by another command")
+        sealed = seal_value(name, value, readers, by=get_login_name(), at=inputs.state.facts.now)
+        self._ring.send(
+            StoreFleetSecret(group=key.group, key=name, body=sealed.body, revision=sealed.revision)
+        )
 
     def _remove(self, action: Removal) -> None:
         match action:

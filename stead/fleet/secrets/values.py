@@ -7,9 +7,9 @@
   operator.
 - A key that returns to a secret after a rotation counts as lacking a value.
 - A value is generated only if the secret has none, not even as plain text in a configuration.
-- A value that is in use is replaced only if it is lost, and that needs confirmation.
+- A value that is in use gives way to another only if it is lost, and that needs confirmation.
 - A stored value that nothing has ever used is left over from an interrupted command. It is
-  replaced if the secret's keys would otherwise differ.
+  abandoned if the secret's keys would otherwise differ.
 
 A secret's *keys* are the configuration keys that share its value, such as `db.default:password` and
 `web.default:db.password`. If the file adds the second one, it gets a copy of the first. A value's
@@ -35,10 +35,10 @@ from stead.fleet.secrets.actions import (
 )
 from stead.fleet.secrets.identities import check_identities
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
+from stead.fleet.secrets.present_values import find_present_version
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.planning_messages import SecretFacts
 from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
@@ -50,6 +50,7 @@ class ValuePlanner:
     def __init__(self, inputs: Inputs, access: Mapping[str, GroupAccess]) -> None:
         self._inputs = inputs
         self._access = access
+        self._locations = set(map(str, inputs.fleet.secret_keys))
         self._configs = {
             group: loads(item.facts.config or "", thing=f"the configuration of {group}")
             for group, item in access.items()
@@ -65,43 +66,66 @@ class ValuePlanner:
             self._published_keys.setdefault(name, []).append((group, key))
 
     def plan(self, secrets: Mapping[str, SecretEntry]) -> Planned[StoreValue]:
-        return combine(self._plan_secret(name, secret) for name, secret in secrets.items())
+        """Plan the secrets that keep their value or get their first one."""
+        kept = (name for name in secrets if not self._inputs.replaces_value(name))
+        return combine(self._plan_secret(name, secrets[name]) for name in kept)
 
     def is_lost(self, name: str, key: SecretKey) -> bool:
         return self._inputs.is_lost(key, is_rotated=name in self._inputs.rotated_secrets)
 
-    def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
-        """Plan the values for one secret's keys."""
+    def list_lacking_keys(self, name: str, secret: SecretEntry) -> list[SecretKey]:
+        """Return the keys that cannot keep their present value."""
+        stored, used = self._read_keys(name, secret)
+        lacking = [key for key in secret.keys if key not in stored]
+        lacking += [key for key in stored if self._needs_replacement(name, key)]
+        # An interrupted command has stored these. Without a source, they get the new value too.
+        leftovers = [key for key in stored if key not in used and key not in lacking]
+        leftovers_differ = len({stored[key].stamp for key in leftovers}) > 1
+        has_source = not all(self.is_lost(name, key) for key in used)
+        if not has_source and (lacking or leftovers_differ):
+            lacking += leftovers
+        return lacking
+
+    def is_first_name_free(self, key: SecretKey) -> bool:
+        """Return whether a value under the name of version 0 would replace and change nothing."""
+        state, first = self._inputs.state, replace(key, version=0)
+        if key.version or self._inputs.find_version(first) is not None:
+            return False
+        is_running = bool(state.get_group(key.group).members)
+        is_awaited = is_running and self._get_setting(key) == build_reference(first)
+        is_published = str(key) in state.fleet.declaration.secret_names
+        # The hosts use a webhook of that name as soon as it exists.
+        return not (is_awaited or is_published or key.group == SECRETS_GROUP)
+
+    def _read_keys(
+        self, name: str, secret: SecretEntry
+    ) -> tuple[dict[SecretKey, SecretFacts], list[SecretKey]]:
+        """Return a secret's keys that have its value, and its present and former keys in use."""
         inputs = self._inputs
         stored = {key: facts for key in secret.keys if (facts := inputs.find_secret(key))}
         former = [key for key in self._list_former_keys(name, secret) if inputs.find_secret(key)]
         for key in self._list_outdated_keys(name, stored, former):
             del stored[key]
-        used = [key for key in (*stored, *former) if inputs.is_in_use(key)]
-        sources = [key for key in used if not self.is_lost(name, key)]  # These can be copied.
-        lacking = [key for key in secret.keys if key not in stored]
-        if name not in inputs.rotated_secrets:  # A rotation replaces the lost keys anyway.
-            lacking += [key for key in stored if self._needs_replacement(name, key)]
-        # An interrupted command has stored these. Without a source, they get the new value too.
-        leftovers = [key for key in stored if key not in used and key not in lacking]
-        leftovers_differ = len({stored[key].stamp for key in leftovers}) > 1
-        if not sources and (lacking or leftovers_differ):
-            # They come last. Of two concurrent commands, one then fails before it overwrites them.
-            lacking += leftovers
+        return stored, [key for key in (*stored, *former) if inputs.is_in_use(key)]
+
+    def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
+        """Plan the values for one secret's keys."""
+        lacking = self.list_lacking_keys(name, secret)
+        is_permit = secret.keys[0].key == PERMIT_SECRET
+        if not secret.is_for_backups and not is_permit:  # A rollback may have chosen a stored one.
+            lacking = [key for key in lacking if self._inputs.find_version(key) is None]
         if not lacking:
             return Planned()
+        _, used = self._read_keys(name, secret)
+        sources = [key for key in used if not self.is_lost(name, key)]  # These can be copied.
         value = self._choose_value(name, secret, lacking, sources)
         is_same_value = isinstance(value, NewValue) and value.is_known
         discards_value = bool(used) and not sources and not is_same_value
-        # Keys that are in use must wait for the publication, while the others must precede it.
-        unused_keys = [key for key in lacking if not self._takes_effect(key)]
-        effective_keys = [key for key in lacking if self._takes_effect(key)]
-        actions = tuple(
-            self._build_action(name, value, part, discards_value=discards_value)
-            for part in (unused_keys, effective_keys)
-            if part
+        action = self._build_action(name, value, lacking, discards_value=discards_value)
+        return Planned(
+            actions=(replace(action, takes_effect=is_permit),),
+            obstacles=self._list_obstacles(name, value, lacking),
         )
-        return Planned(actions=actions, obstacles=self._list_obstacles(name, value, lacking))
 
     def _list_outdated_keys(
         self, name: str, stored: Mapping[SecretKey, SecretFacts], former: Sequence[SecretKey]
@@ -140,11 +164,11 @@ class ValuePlanner:
             if not secret.is_for_backups or path == secret.keys[0].key
         ]
         candidates += [replace(key, group=self._published_groups[key.group]) for key in secret.keys]
-        declared = self._inputs.declaration.secret_names
+        by_location = {str(key): key for key in candidates}
         return [
             key
-            for key in dict.fromkeys(candidates)
-            if str(key) not in declared and key not in secret.keys
+            for location, key in by_location.items()
+            if location not in self._locations and key not in secret.keys
         ]
 
     def _choose_value(
@@ -159,7 +183,8 @@ class ValuePlanner:
         for source in sources:
             readers = inputs.sockets.intersection(self._list_readers(source))
             if reader := inputs.choose_contact(readers):
-                return CopiedValue(source=source, reader=reader)
+                version = find_present_version(inputs.state, source.group, source.key)
+                return CopiedValue(source=replace(source, version=version), reader=reader)
         has_value = bool(sources) or any(map(self._has_other_value, keys))
         may_replace = not has_value or name in inputs.rotated_secrets
         is_replaced = name in inputs.rotated_secrets or name in inputs.supplied_secrets
@@ -181,18 +206,9 @@ class ValuePlanner:
 
     def _has_other_value(self, key: SecretKey) -> bool:
         """Return whether the key is set in plain text, or from another source of secrets."""
-        return self._get_setting(key) not in (None, "", build_reference(key))
-
-    def _takes_effect(self, key: SecretKey) -> bool:
-        """Return whether storing a value changes the fleet, even if nothing is published."""
-        # The webhook for alerts and a locked ring's permit secret are in use once they exist.
-        needs_no_reference = key.group == SECRETS_GROUP or key.key == PERMIT_SECRET
-        if is_key_group(key.group):
-            return False  # The hosts need it as soon as a revision gives them its service.
-        is_running = bool(self._inputs.state.get_group(key.group).members)
-        is_referenced = is_running and self._get_setting(key) == build_reference(key)
-        is_published = str(key) in self._inputs.state.fleet.declaration.secret_names
-        return needs_no_reference or is_referenced or is_published
+        version = find_present_version(self._inputs.state, key.group, key.key)
+        own_references = (build_reference(replace(key, version=item)) for item in (0, version))
+        return self._get_setting(key) not in (None, "", *own_references)
 
     def _build_action(
         self,
@@ -225,12 +241,7 @@ class ValuePlanner:
             hosts=self._inputs.state.name_members(readers),
             is_removal=discards_value,
         )
-        return StoreValue(
-            step=step,
-            value=value,
-            destinations=destinations,
-            takes_effect=self._takes_effect(keys[0]),
-        )
+        return StoreValue(step=step, value=value, destinations=destinations)
 
     def _list_obstacles(
         self, name: str, value: NewValue | CopiedValue, keys: Sequence[SecretKey]

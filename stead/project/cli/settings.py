@@ -48,6 +48,7 @@ from steadlib.text import decode_secret_input
 from supervisor.base import clock
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.secrets.stored_form import encode_secret
+from supervisor.model.secrets.versions import choose_next_version, name_version
 
 # The maximum number of names in the final message. The --json output lists all of them.
 LISTED_NAMES_MAX: Final = 20
@@ -355,9 +356,11 @@ def apply_changes(
     group = hosts.project.group
     show_equivalent_command(["config", "apply", group], host.label)
     unchanged_secret_names = settings.find_unchanged_secrets(host, group, secret_values)
-    version = variables.choose_secret_version(host.list_secrets(group), clock.wall())
+    version = choose_next_version(host.list_secrets(group), clock.wall())
     new_secret_names = {
-        key: f"{key}.v{version}" for key in secret_values if key not in unchanged_secret_names
+        key: name_version(key, version)
+        for key in secret_values
+        if key not in unchanged_secret_names
     }
     references = {
         key: {"secret": f"ring:{group}/{name}"}

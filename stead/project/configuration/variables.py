@@ -18,6 +18,7 @@ from hart.config.redacted import redact_url_passwords
 from hart.config.secret_names import is_secret
 from stead.hosts.plan_files import flatten
 from steadlib.errors import FormatError, LimitError, UsageError
+from supervisor.model.secrets.versions import KEPT_VALUES, VERSIONED_NAME
 
 # The limit for a single `stead set`. Each secret has up to five stored values, and all of them must
 # fit within RING_DOCUMENTS.
@@ -44,8 +45,6 @@ REMEDIES: Final = {
     ),
     LineProblem.TOO_LARGE: "use fewer references",
 }
-# For example, `env.STRIPE_KEY.v1767225600000`.
-VERSIONED_NAME: Final = re.compile(r"(?P<key>.+)\.v(?P<version>\d+)")
 # Values with fewer characters are not redacted, because they could occur in any text.
 REDACT_MIN_LENGTH: Final = 4
 # Imported files make secrets of these values too, which are common words in logs.
@@ -53,7 +52,6 @@ TRIVIAL_VALUE: Final = re.compile(
     r"(?i)true|false|none|null|production|staging|debug|info|warning|error|localhost|https?"
     r"|postgres(?:ql)?|mysql|mariadb|redis|5432|3306|6379|127\.0\.0\.1|0\.0\.0\.0"
 )
-KEPT_VALUES: Final = 3  # The number of previous values to keep for each secret.
 
 
 def to_config_key(name: str) -> str:
@@ -203,19 +201,6 @@ def map_keys_to_secret_names(table: Mapping[str, object]) -> dict[str, str]:
 def list_referenced_secrets(table: Mapping[str, object]) -> set[str]:
     """Return the names of the secrets that a configuration refers to."""
     return set(map_keys_to_secret_names(table).values())
-
-
-def choose_secret_version(stored: Collection[str], now_s: float) -> int:
-    """Return a version for new secrets that is higher than every stored version.
-
-    This holds even if the clock was ahead earlier. The version is at least the current time in
-    milliseconds, so the name of a deleted secret is not reused.
-    """
-    version = round(now_s * 1000)
-    for name in stored:
-        if match := VERSIONED_NAME.fullmatch(name):
-            version = max(version, int(match["version"]) + 1)
-    return version
 
 
 def find_unused_secrets(stored: Collection[str], table: Mapping[str, object]) -> list[str]:

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from steadlib.errors import UsageError
 from supervisor.model.messages.config import GetSecretRecipients, SecretRecipients, StoreSecret
@@ -64,9 +63,7 @@ def _fetch_readers(send: SendRequest, request: GetSecretRecipients) -> Readers:
     )
 
 
-def seal_value(
-    key: str, value: str, readers: Readers, *, by: str, at: float, is_shared: bool = False
-) -> StoreSecret:
+def seal_value(key: str, value: str, readers: Readers, *, by: str, at: float) -> StoreSecret:
     """Encrypt a value, and return the request that stores it unless the secret has changed."""
     from supervisor.model.secrets import sealed  # This loads libsodium, which is slow.
 
@@ -74,7 +71,7 @@ def seal_value(
     return StoreSecret(
         group=readers.group,
         key=key,
-        body=replace(secret, is_shared=is_shared).encode_body(),
+        body=secret.encode_body(),
         revision=readers.revision,
         has_default_readers=not readers.are_named,
     )

@@ -175,7 +175,8 @@ class FleetView:
 
     @cached_property
     def changes(self) -> list[ChangeProgress]:
-        return [self._read_change(change) for change in self.content.changes]
+        """The progress of each change in its present round."""
+        return [self._read_present_round(change) for change in self.content.changes]
 
     @cached_property
     def _steps_by_group(self) -> dict[str, tuple[ChangeProgress, StepProgress]]:
@@ -192,6 +193,22 @@ class FleetView:
     def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
         """Return the progress of the change that has a step for a group, and of that step."""
         return self._steps_by_group.get(group)
+
+    def _read_present_round(self, change: Change) -> ChangeProgress:
+        """Return the last round that has begun, or the next one if that is done.
+
+        A later round overwrites the marks of the earlier ones, so only it can tell.
+        """
+        rounds = change.list_rounds()
+        begun = (index for index in range(1, len(rounds)) if self._has_begun(rounds[index]))
+        index = max(begun, default=0)
+        progress = self._read_change(rounds[index])
+        if progress.is_done and index + 1 < len(rounds):
+            return self._read_change(rounds[index + 1])
+        return progress
+
+    def _has_begun(self, change: Change) -> bool:
+        return any(self._read_state(step).state is not StepState.WAITING for step in change.steps)
 
     def _read_change(self, change: Change) -> ChangeProgress:
         steps = tuple(map(self._read_state, change.steps))
@@ -360,6 +377,7 @@ class FleetView:
         has_failed = change is not None and change.has_failed
         unfinished_states = (StepState.WAITING, StepState.RUNNING)
         is_unfinished = progress is not None and progress.state in unfinished_states
+        awaits_round = change is not None and not has_failed and change.change.has_later_step(name)
         is_addition = progress is not None and progress.step.is_addition
         is_addition = is_addition and group.service not in self.list_withdrawn()
         statuses = self.list_statuses(group.service) if service is not None else []
@@ -372,7 +390,7 @@ class FleetView:
             current_config=self.states.get_current_config(group),
             earlier_configs=[item for item in configs.list_stored(group) if item.version < version],
             # An addition, which starts a new group, goes on even if its change has failed.
-            is_changing=is_unfinished and (is_addition or not has_failed),
+            is_changing=awaits_round or (is_unfinished and (is_addition or not has_failed)),
             is_in_failed_change=has_failed,
             is_returning=has_failed and progress is not None and progress.is_unsettled,
             has_outdated_hosts=any(status.is_outdated for status in statuses),

@@ -26,6 +26,7 @@ class WantedGroup(Struct, frozen=True, kw_only=True):
     spec: str | None  # None if the file only configures the group.
     config: str
     scope: ConfigScope
+    interim_configs: tuple[str, ...] = ()  # What it gets in the rounds before `config`.
 
     @property
     def group(self) -> ServiceGroup:

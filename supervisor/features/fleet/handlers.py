@@ -3,7 +3,7 @@
     GetFleet           the published file and the hosts' reports, for `stead apply` to plan with
     GetFleetStatus     the verdict, with the results of the hosts' latest checks
     CheckFleetStatus   the same, after every host has tested its services and sites
-    AwaitFleet         returns once the hosts match a revision, or have a secret's new value
+    AwaitFleet         returns once the hosts match a revision
 
 A `FleetView` is this host's snapshot of the fleet, so it is read again after each wait. A *finding*
 is one difference between the fleet and its file.
@@ -11,14 +11,9 @@ is one difference between the fleet and its file.
 
 from __future__ import annotations
 
-from functools import partial
-from math import inf
-
-from supervisor.api.commands.configuration.config_secret import observe_secret
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
-from supervisor.api.waiter import wait_for_all, wait_for_change
 from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
@@ -47,7 +42,6 @@ from supervisor.features.fleet.verdict import status
 from supervisor.features.fleet.verdict.core.problems import is_failure, is_unmet
 from supervisor.features.fleet.verdict.gathering import list_data_statuses
 from supervisor.features.fleet.waiting import wait_for_revision
-from supervisor.model.spec.spec import ServiceGroup
 
 
 def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
@@ -96,22 +90,6 @@ async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) ->
     ]
 
 
-async def wait_for_secret(
-    host: Host, location: str, request: AwaitFleet, say: ProgressCallback
-) -> None:
-    """Wait until the readers of the secret at GROUP/KEY have its new value."""
-    group, _, key = location.partition("/")
-    view = read_view(host)
-    secret = planning.inspect_group(view, ServiceGroup.parse(group)).secrets.get(key)
-    readers = set(secret.readers if secret else ())
-    observe = partial(observe_secret, host, location, request.secret_stamps[location], readers)
-    # A client fails until its server has the value too.
-    await wait_for_change(host, observe, request.wait_s, say, recovery_s=inf)
-
-
 @handler()
 async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
-    if locations := request.secret_stamps:
-        await wait_for_all(wait_for_secret(host, location, request, say) for location in locations)
-    else:
-        await wait_for_revision(host, request, say)
+    await wait_for_revision(host, request, say)

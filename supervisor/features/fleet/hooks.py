@@ -34,6 +34,7 @@ from supervisor.features.fleet.electors import FleetElectors
 from supervisor.features.fleet.publisher import Publisher
 from supervisor.features.fleet.rebooter import Rebooter
 from supervisor.features.fleet.replacements import DeclaredReplacements
+from supervisor.features.fleet.secrets.facts import find_stored_name
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.symptoms import FleetSymptoms
 from supervisor.features.fleet.verdict.checker import Checker
@@ -72,8 +73,15 @@ class Hooks(FeatureHooks):
             return ""
         if is_key_group(group) and name == declaration.backups.key_name:
             return "set a new STEAD_BACKUP_KEY and another backup-to, and run stead apply"
-        secret = declaration.secret_names.get(f"{group}:{name}")
+        secret = declaration.find_secret_name(group, name)
         return f"stead apply --rotate {secret}" if secret else ""
+
+    def find_secret_version(self, host: Host, group: str, key: str) -> str:
+        try:
+            declaration = read_document(host.records).content.declaration
+        except InputError:
+            return ""
+        return find_stored_name(host, declaration, group, key)
 
 
 def read_member_ports(host: Host) -> tuple[int, ...] | None:

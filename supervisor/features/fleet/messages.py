@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from steadlib.errors import ConflictError
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
@@ -39,6 +40,11 @@ __all__ = [
 ]
 
 APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
+
+
+def build_unversioned_error(host: str) -> ConflictError:
+    cause = "runs a version of Stead that cannot give a secret a new value; nothing was changed"
+    return ConflictError(host, cause, next="upgrade Stead on all hosts first")
 
 
 class FleetState(Struct, kw_only=True):
@@ -72,6 +78,8 @@ class GroupRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     config_hash: str  # The hash of a staged text, or of the one that the group has.
     release: str | None = None  # The release against which it was validated, if any.
     seen_version: int = 0  # The version of the configuration with which the file was compared.
+    interim_hashes: tuple[str, ...] = ()  # The staged texts that it gets first, one in each round.
+    after: tuple[str, ...] = ()  # The groups that must change before it, besides those it binds.
 
 
 class PublishFleet(Request[int], tag="fleet publish"):
@@ -99,9 +107,6 @@ class AwaitFleet(Request[None], tag="fleet outcome"):
     required_role = OperatorRole.VIEW
     revision: int
     wait_s: Duration
-    # If set, the wait is only for these secret values to reach the hosts. Each GROUP/KEY has the
-    # *stamp* of its new value, the time at which that was set.
-    secret_stamps: dict[str, float] = {}
 
 
 class CheckFleet(Request[list[Finding]], tag="fleet checks"):

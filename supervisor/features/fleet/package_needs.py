@@ -36,6 +36,8 @@ from supervisor.model.template_rendering.disclosure import parse_port
 DISABLES_ACCOUNTS = "disables-deleted-accounts"
 # PostgreSQL's has this one if its hooks choose the synchronous standbys.
 CHOOSES_STANDBYS = "chooses-synchronous-standbys"
+# Those of MariaDB and Redis have this one if a running server can accept a second password.
+RELOADS_SECOND_PASSWORD = "reloads-second-password"  # noqa: S105
 
 
 def read_needs(release: ReleaseSettings) -> PackageNeeds:
@@ -69,6 +71,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         disables_accounts=DISABLES_ACCOUNTS in (metadata.schema or ""),
         chooses_standbys=CHOOSES_STANDBYS in (metadata.schema or ""),
         can_be_durable=metadata.ident.name == REDIS and DURABLE_KEY in defaults,
+        has_second_password=RELOADS_SECOND_PASSWORD in (metadata.schema or ""),
     )
 
 
@@ -96,6 +99,7 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
     login, table = read_declared_login(kind, release.defaults), _get_table(release, kind)
     may_rename_user = _reads_name(release, kind, reference="user", key="account")
     may_rename_database = _reads_name(release, kind, reference="database", key="database")
+    has_own_database = "database" in table or (_has_connections(release) and may_rename_database)
     if "database" not in table and not _has_connections(release):
         may_rename_database = may_rename_user  # Its templates use the account for both.
     return NeededLogin(
@@ -103,6 +107,7 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
         database=login.database,
         may_rename_user=may_rename_user,
         may_rename_database=may_rename_database,
+        may_switch_user=may_rename_user and has_own_database,
         has_literal=login.literal is not None,
         literal=login.literal,
         has_database_key="database" in table,

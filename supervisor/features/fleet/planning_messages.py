@@ -25,6 +25,7 @@ class SecretFacts(Struct, kw_only=True):
     stamp: float  # The keys that one command has given the same value have the same stamp.
     is_used: bool  # Whether any stored version of the configuration refers to it.
     is_restricted: bool = False  # Whether `stead certificate hosts` has chosen its readers.
+    is_exposed: bool = False  # Whether a removed reader knows the value.
 
 
 class GroupFacts(Struct, kw_only=True):

@@ -24,7 +24,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from supervisor.features.fleet import permits
-from supervisor.features.fleet.core.change import Change
+from supervisor.features.fleet.core.change import Change, GroupStep
 from supervisor.features.fleet.core.change_building import (
     StepDraft,
     build_changes,
@@ -32,8 +32,8 @@ from supervisor.features.fleet.core.change_building import (
 )
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
 from supervisor.features.fleet.core.document import (
-    FORMAT,
     HISTORY_KEPT,
+    UNVERSIONED_FORMAT,
     Content,
     Document,
     GroupMove,
@@ -86,7 +86,7 @@ class Publication:
         if declaration.defaults_version > view.declaration.defaults_version:
             return False
         # A document of Stead 0.4.0 stays until the file or its defaults change.
-        if view.document.format < FORMAT:
+        if view.document.format < UNVERSIONED_FORMAT:
             return has_same_first_fields(declaration, view.declaration)
         return _select_file_fields(declaration) == _select_file_fields(view.declaration)
 
@@ -95,8 +95,11 @@ class Publication:
         view = self._view
         preparations = {name: StepPreparation(view, self._groups[name]) for name in self.changing}
         configs = {name: self._find_kept_config(name) for name in self._groups}
-        for name, preparation in preparations.items():
-            configs[name] = await preparation.store_config(self._request.by)
+        rounds = {
+            name: await preparation.store_configs(self._request.by)
+            for name, preparation in preparations.items()
+        }
+        configs |= {name: versions[-1] for name, versions in rounds.items()}
         stored = {name: configs[name] for name in sorted(configs) if configs[name].version}
         declaration = replace(
             self._request.declaration,
@@ -108,7 +111,7 @@ class Publication:
         drafts = [
             preparation.build_draft(
                 step_id=hash16(content.id, name.encode())[:STEP_ID_BYTES].hex(),
-                config=configs[name],
+                configs=rounds[name],
                 release=releases[name],
                 # A step without hosts gets a change of its own, because it may begin much later.
                 has_hosts=preparation.is_move or next_view.has_hosts(name),
@@ -147,12 +150,14 @@ class Publication:
         host = self._view.host
         if not host.records.is_locked:
             return draft
-        spec = self._groups[draft.step.group].spec
-        earlier = (step for change in self._view.content.changes for step in change.steps)
-        approval = permits.approve_step(
-            host, draft.step, parse_spec(spec) if spec else None, earlier
-        )
-        return replace(draft, step=replace(draft.step, approval=approval))
+        text = self._groups[draft.step.group].spec
+        spec = parse_spec(text) if text else None
+        earlier = [step for item in self._view.content.changes for step in item.list_all_steps()]
+        signed: list[GroupStep] = []
+        for step in (draft.step, *draft.later_steps):
+            approval = permits.approve_step(host, step, spec, [*earlier, *signed])
+            signed.append(replace(step, approval=approval))
+        return replace(draft, step=signed[0], later_steps=tuple(signed[1:]))
 
     def _build_changes(
         self, content: Content, revision: int, drafts: Sequence[StepDraft]
@@ -193,6 +198,8 @@ class Publication:
             site = self._request.declaration.sites.get(wanted.group.service)
             if site is not None and site.is_restricted:  # It needs the proxy's new rules.
                 binds.setdefault(name, set()).add(PROXY_GROUP)
+        for name, request in (self._request.groups or {}).items():
+            binds.setdefault(name, set()).update(request.after)
         return {name: frozenset(groups) for name, groups in binds.items()}
 
     def _list_moves(

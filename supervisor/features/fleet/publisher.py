@@ -8,7 +8,8 @@ them in memory, and the request to publish names them by their hashes.
 - A changed file is refused if the fleet, or a group that it changes, has changed since the client
   made its plan.
 - A dry run only checks the declaration and its size.
-- A client or a reachable member whose Stead is too old is refused.
+- A client or a reachable member whose Stead is too old is refused. So is a new version of a secret
+  while a member could not follow it.
 
 The revision has a *step*, a rollout, for each group that changes, which the group's hosts carry
 out. They leave a *mark* with the revision's number in the group's rollout document.
@@ -39,12 +40,18 @@ from supervisor.features.fleet import permits
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.change import Move
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration
-from supervisor.features.fleet.core.document import Content, encode_document, revise
+from supervisor.features.fleet.core.document import FORMAT, Content, encode_document, revise
 from supervisor.features.fleet.core.releases import GroupState, list_candidates
+from supervisor.features.fleet.core.reports import read_report
 from supervisor.features.fleet.core.validation import SUBJECT, validate
 from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.group_edits import WantedGroup
-from supervisor.features.fleet.messages import APPLY_AGAIN, PublishFleet, StageConfigs
+from supervisor.features.fleet.messages import (
+    APPLY_AGAIN,
+    PublishFleet,
+    StageConfigs,
+    build_unversioned_error,
+)
 from supervisor.features.fleet.publication import Publication
 from supervisor.features.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
@@ -93,6 +100,7 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
     require_supported_members(host.records, host.ring.members.list_live_members())
     async with host.parts[Publisher].lock:
         view = read_view(host)
+        require_versioned_secrets(view, request.declaration)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
         if request.dry_run:
             revision = choose_revision(view, request.declaration)
@@ -113,6 +121,16 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
             ssl.create_default_context(cadata=declaration.depot_authority)
         except ssl.SSLError, TypeError:
             raise FormatError("the depot's CA certificate", "is not in PEM format") from None
+
+
+def require_versioned_secrets(view: FleetView, declaration: Declaration) -> None:
+    """Refuse the first version of a secret while a member cannot read the format that has it."""
+    if view.document.format == FORMAT or not declaration.secret_versions:
+        return
+    for member in view.hosts:
+        report = read_report(view.host.records, bytes.fromhex(member.member_id))
+        if member.is_reachable and report is not None and report.format < FORMAT:
+            raise build_unversioned_error(member.label)
 
 
 async def publish(view: FleetView, request: PublishFleet) -> int:
@@ -186,8 +204,10 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
         text: str | None = current.values_text
         if name in requests and requests[name].config_hash != hash_text(current.values_text):
             text = view.host.parts[Publisher].find_staged(requests[name].config_hash)
+        hashes = requests[name].interim_hashes if name in requests else ()
+        interim_configs = tuple(filter(None, map(view.host.parts[Publisher].find_staged, hashes)))
         # The client stages only texts that the ring lacks, so the ring's has probably changed.
-        if text is None:
+        if text is None or len(interim_configs) < len(hashes):
             raise build_conflict_error(ServiceGroup.parse(name), current.version)
         service = declaration.find_service(name)
         groups[name] = WantedGroup(
@@ -195,6 +215,7 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
             spec=service.spec if service is not None else None,
             config=text,
             scope=declaration.config_scopes.get(name, ConfigScope()),
+            interim_configs=interim_configs,
         )
     return groups
 

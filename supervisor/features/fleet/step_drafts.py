@@ -18,6 +18,9 @@ steps follows from their directions and binds, and replaces the stage 0 of a dra
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import pairwise
+
 from msgspec.structs import replace
 
 from hart.ident import Ident
@@ -48,8 +51,25 @@ def get_config_id(document: ConfigDocument) -> ConfigId:
     return document.id if document.version else ConfigId(NO_REVISION)
 
 
+def _build_later_steps(first: GroupStep, configs: Sequence[ConfigId]) -> tuple[GroupStep, ...]:
+    """Return a step for each later round. It keeps the release, and returns only by one round."""
+    release = first.release or first.base_release
+    return tuple(
+        GroupStep(
+            id=f"{first.id}{number}",
+            group=first.group,
+            stage=0,
+            config=config,
+            base_config=base_config,
+            base_release=release if release and Ident.parse(release).is_full else None,
+            newest_version=first.newest_version,
+        )
+        for number, (base_config, config) in enumerate(pairwise((first.config, *configs)), 2)
+    )
+
+
 class StepPreparation:
-    """The step of one group: call `store_config`, and then `build_draft` with its result.
+    """The step of one group: call `store_configs`, and then `build_draft` with its result.
 
     `view` shows the fleet before the new revision, and `wanted` is the group in the new file. Its
     `spec` is None if the file only configures the group.
@@ -71,14 +91,20 @@ class StepPreparation:
         """Whether the service enters the group from another one."""
         return self._current_spec is not None and self._current_spec.service_group != self._group
 
-    async def store_config(self, author: str) -> ConfigId:
-        """Return a version with the wanted configuration and spec, which may be a new one."""
+    async def store_configs(self, author: str) -> list[ConfigId]:
+        """Return a version for each round. The last one has the wanted configuration."""
+        wanted = self._wanted
+        if not wanted.interim_configs and (stored := self._find_equal_version()) is not None:
+            return [get_config_id(stored)]
+        texts = (*wanted.interim_configs, wanted.config)
+        return [await self._store_config(text, author) for text in texts]
+
+    async def _store_config(self, text: str, author: str) -> ConfigId:
+        """Store a new version with a configuration and the wanted spec."""
         host, group, wanted = self._host, self._group, self._wanted
-        if (stored := self._find_equal_version()) is not None:
-            return get_config_id(stored)
         newest_version = host.group_configs.current_version(group)
         document = replace(
-            parse_document(group, newest_version + 1, wanted.config.encode()),
+            parse_document(group, newest_version + 1, text.encode()),
             author=author,
             applied_at=clock.wall(),
             reason="stead apply",
@@ -134,9 +160,10 @@ class StepPreparation:
     # --- The step
 
     def build_draft(
-        self, step_id: str, config: ConfigId, release: str | None, *, has_hosts: bool
+        self, step_id: str, configs: Sequence[ConfigId], release: str | None, *, has_hosts: bool
     ) -> StepDraft:
-        """Build the step. `release` is the one against which the configuration was validated."""
+        """Build the steps. `release` is the one against which the configuration was validated."""
+        config, *later_configs = configs if has_hosts else configs[-1:]
         is_addition, good_release = self._is_addition(), self._find_good_release()
         rollout = self._host.rollouts.get_rollout(self._group)
         # A step without a release keeps the group's, which is safe only if that is not changing.
@@ -164,7 +191,12 @@ class StepPreparation:
                 is_ahead=True,
             )
         direction = Direction.ADD if is_addition else self._find_direction(release)
-        return StepDraft(step=step, direction=direction, has_hosts=has_hosts)
+        if later_configs and direction is Direction.REVERT:
+            direction = Direction.UPDATE  # A server must accept a password before it is used.
+        later_steps = _build_later_steps(step, later_configs)
+        return StepDraft(
+            step=step, direction=direction, has_hosts=has_hosts, later_steps=later_steps
+        )
 
     def _inherits_base(self) -> bool:
         """Return whether a change that has not succeeded has taken the group from its base.

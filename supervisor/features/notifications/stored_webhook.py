@@ -6,7 +6,7 @@ This keeps the URL secret and allows it to be changed without a restart.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -42,8 +42,14 @@ class StoredWebhook(HostPart):
     name = "stored webhook"
 
     def __init__(
-        self, host: HostPort, observed: ObservedRollouts, parts: Iterable[HostPart] = ()
+        self,
+        host: HostPort,
+        observed: ObservedRollouts,
+        parts: Iterable[HostPart] = (),
+        name_secret: Callable[[str], str] = str,
     ) -> None:
+        """`name_secret` returns the name under which a key's present value is stored."""
+        self._name_secret = name_secret
         self._host, self._observed = host, observed
         self._notifier: Notifier | None = None
         self._parts = parts
@@ -62,8 +68,8 @@ class StoredWebhook(HostPart):
         while True:
             changes.consume_if_due()  # Only later changes to the ring's records end the wait below.
             records = [
-                host.records.get(sealed.record_key(SECRETS_GROUP, name))
-                for name in (URL_SECRET_NAME, SIGNING_SECRET_NAME)
+                host.records.get(sealed.record_key(SECRETS_GROUP, self._name_secret(key)))
+                for key in (URL_SECRET_NAME, SIGNING_SECRET_NAME)
             ]
             self._request_secrets()
             if records != previous_records:
@@ -90,8 +96,8 @@ class StoredWebhook(HostPart):
         read = partial(sealed.read, host.records, host.ring.identity.key)
         try:
             return Webhook(
-                validate_webhook_url(read(f"{SECRETS_GROUP}/{URL_SECRET_NAME}")),
-                read(f"{SECRETS_GROUP}/{SIGNING_SECRET_NAME}"),
+                validate_webhook_url(read(f"{SECRETS_GROUP}/{self._name_secret(URL_SECRET_NAME)}")),
+                read(f"{SECRETS_GROUP}/{self._name_secret(SIGNING_SECRET_NAME)}"),
                 ring=host.ring.name,
             )
         except SteadError as error:
@@ -110,7 +116,8 @@ class StoredWebhook(HostPart):
             self._notifier = None
             self._host.sync.publish()
         elif webhook is not None and self._notifier is None:
-            stored = sealed.get_stored_secret(self._host.records, SECRETS_GROUP, URL_SECRET_NAME)
+            url_name = self._name_secret(URL_SECRET_NAME)
+            stored = sealed.get_stored_secret(self._host.records, SECRETS_GROUP, url_name)
             # A webhook that was only just stored is also told about ongoing incidents.
             is_new = stored is not None and abs(clock.wall() - stored.at) < NOTIFY_DEDUP_WINDOW_S
             self._notifier = Notifier(

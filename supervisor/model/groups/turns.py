@@ -71,9 +71,6 @@ class TurnInputs(Struct, frozen=True, kw_only=True):
     is_reserved: bool = False  # Whether it wants the turn for a reboot that has yet to begin.
     is_healthy: bool = True  # Whether it serves with its latest files, also at its load balancers.
     has_failed: bool = False
-    # Whether its turn has replaced a password that a server now refuses. The members that still
-    # have that password are failing, so they must not wait for the health-check period.
-    has_replaced_password: bool = False
     is_group_known: bool = True  # False while a new supervisor has not reached its former peers.
     exclusion_reason: str = ""  # Why the other members do not see this one's requests.
     rollout: RolloutRole = RolloutRole.NONE
@@ -212,8 +209,7 @@ def _continue_turn(state: TurnState, inputs: TurnInputs, *, is_alone: bool) -> T
     healthy_since = None
     if inputs.is_healthy and not inputs.wants_turn:
         healthy_since = now if state.healthy_since is None else state.healthy_since
-        needs_period = not (is_alone or inputs.has_replaced_password)
-        if not needs_period or now - healthy_since >= inputs.policy.min_healthy_s:
+        if is_alone or now - healthy_since >= inputs.policy.min_healthy_s:
             step = TurnStep.IDLE
     elif inputs.is_healthy and inputs.is_reserved:
         state = replace(state, began_at=now)  # It is waiting for the host's other services.

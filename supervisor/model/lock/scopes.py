@@ -72,15 +72,6 @@ OPERATE_KEYS: Final = re.compile(
 JOB_PREFIX: Final = "ring/job/"
 
 
-def _get_rotation_scope(values: object) -> tuple[str, ...]:
-    """Return the scopes of the requests that a rotation combines, each of which stores a key."""
-    parts = (
-        [item for item in values if isinstance(item, Mapping)] if isinstance(values, list) else []
-    )
-    scopes = (get_scope({**part, "command": "fleet secret store"}) for part in parts)
-    return tuple(dict.fromkeys(pattern for scope in scopes for pattern in scope))
-
-
 def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     """Return the patterns of the keys that a request may write."""
     command = str(request.get("command"))
@@ -90,8 +81,6 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     is_preview = command == "fleet publish" and request.get("dry_run")
     if is_preview or (command == "certificate hosts" and request.get("hosts") is None):
         return ()
-    if command == "fleet secret rotate":
-        return _get_rotation_scope(request.get("values"))
     if group := get_request_group(request):
         return (*(f"group/{group}/{name}" for name in GROUP_SCOPES[command]), DELETIONS)
     if command in RING_SCOPES:

@@ -12,7 +12,6 @@ The ring replicates its records to every host. Each secret is a record
     undoes        in a restored secret, the `at` of the value that failed
     failure       in a restored secret, the reason
     exposed       true if a removed reader knows the value, which then never becomes a fallback
-    shared        true if another group gets this value at the same moment, and drops the old one
     admitted      the first bytes of the keys of the readers that rules have added, oldest first
 
 - `at` survives a change of readers, so it identifies a value without revealing anything about it.
@@ -75,7 +74,6 @@ class SealedSecret(Struct, frozen=True):
     undoes: float = 0.0
     failure: str = ""
     is_exposed: bool = False
-    is_shared: bool = False
     admitted: bytes = b""
 
     def to_fields(self) -> dict[str, object]:
@@ -85,7 +83,6 @@ class SealedSecret(Struct, frozen=True):
             "fallback": self.fallback and self.fallback.to_fields(),
             "undoes": self.undoes,
             "exposed": self.is_exposed,
-            "shared": self.is_shared,
             "admitted": self.admitted,
             "failure": shorten_line(self.failure, FACT_REASON_MAX),
         }
@@ -177,7 +174,6 @@ def _parse_value(fields: Any) -> SealedSecret:
                 verifier if isinstance(verifier := fields.get("verifier"), bytes) else b"",
                 mac if isinstance(mac := fields.get("endorsement"), bytes) else b"",
                 is_exposed=fields.get("exposed") is True,
-                is_shared=fields.get("shared") is True,
                 admitted=admitted if isinstance(admitted := fields.get("admitted"), bytes) else b"",
             )
     raise FormatError("secret", "is not a valid encrypted secret")

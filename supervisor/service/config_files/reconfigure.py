@@ -66,7 +66,6 @@ class Reconfiguration(ServicePart):
         self.is_hook_running = False
         self.is_hook_postponed = False  # Whether the hook waits for the process to be ready.
         self._has_written_early = False  # Whether the files have changed before that hook.
-        self._skips_turn = False  # Whether the last rendering took a shared secret without a turn.
         self.last_error = ""
         # Whether the hook is running only because other members changed.
         self._has_same_config = False
@@ -254,7 +253,6 @@ class Reconfiguration(ServicePart):
             and changes_own_leader(service, rendering),
             changes_bound_leader=any(leaders.values()),
             has_lost_servers=action is not FileAction.NOTHING and has_lost_servers(service),
-            replaces_refused_secret=self._skips_turn,
             changes_config=self._is_new_config(rendering),
             is_applied_at_once=document is not None
             and not document.uses_rollout
@@ -336,27 +334,10 @@ class Reconfiguration(ServicePart):
     def _render(self, prepared: PreparedRelease, cached: Rendering | None) -> Rendering:
         """Render the files, or reuse an up-to-date rendering. New secrets wait for a turn."""
         service = self._service
-        is_wanted = self._wants_new_secrets
-        self._skips_turn = is_wanted and self._can_switch_secrets_at_once(prepared)
-        if self._skips_turn or (is_wanted and service.turn.request("a secret has changed")):
+        if self._wants_new_secrets and service.turn.request("a secret has changed"):
             with service.secrets.try_latest():
                 return service.configuration.render(prepared, waiting=False)
         return cached or service.configuration.render(prepared, waiting=False)
-
-    def _can_switch_secrets_at_once(self, prepared: PreparedRelease) -> bool:
-        """Return whether the old values are about to fail, and the switch interrupts no client."""
-        service, run = self._service, self._service.records.current.run
-        if not service.secrets.are_changes_shared:
-            return False
-        try:
-            document = service.configuration.state.document
-            rendering = service.configuration.render_dry_run(prepared, document)
-        except SteadError:
-            return False
-        verdict = restart_or_reload.choose_file_action(
-            run.applied, rendering.digests, run.basis, rendering.inputs
-        )
-        return verdict.action is not FileAction.RESTART or service.overlap.can_start_alongside
 
     def _choose_action(
         self, prepared: PreparedRelease, rendering: Rendering, leaders: Mapping[str, str]

@@ -3,8 +3,7 @@
 A starting service gets the latest values. A running service keeps its values until its turn in the
 group comes (see groups/turns.py), even if its files are rerendered for another reason. This
 prevents a rotated password from restarting all members at once. A secret that becomes unreadable
-also keeps its last value. A value that is *shared* with another group needs no turn if the service
-keeps serving meanwhile, because that group stops accepting the old value.
+also keeps its last value.
 """
 
 from __future__ import annotations
@@ -35,7 +34,6 @@ class SecretsInUse:
         # When each value in use was stored, by GROUP/KEY. Only secrets in the ring have a stamp.
         self.stamps: Mapping[str, float] = {}
         self._created_at = clock.wall()
-        self.refused_since = 0.0  # A process from before this time has an outdated shared secret.
 
     def get_values(self, *, starting: bool) -> SecretValues:
         """Return the secret values to render with."""
@@ -154,34 +152,14 @@ class SecretsInUse:
     @property
     def has_changed_secrets(self) -> bool:
         """Whether the host has read a secret value that differs from the one in use."""
-        return bool(self._list_changed())
-
-    @property
-    def are_changes_shared(self) -> bool:
-        """Whether another group, such as a database, drops the old values at the same time."""
-        return self.has_changed_secrets and all(map(self._is_shared, self._list_changed()))
-
-    def _list_changed(self) -> list[SecretReference]:
         newest = self._service.host.secrets.values.values
-        return [
-            reference
-            for reference, value in self._values_in_use.items()
-            if newest.get(reference, value) != value
-        ]
-
-    def _is_shared(self, reference: SecretReference) -> bool:
-        group, _, key = reference.name.partition("/")
-        with suppress(InputError):
-            if reference.source == RING:
-                secret = sealed.get_stored_secret(self._service.host.records, group, key)
-                return secret is not None and secret.is_shared
-        return False
+        return any(
+            newest.get(secret, value) != value for secret, value in self._values_in_use.items()
+        )
 
     @contextmanager
     def try_latest(self) -> Iterator[None]:
         """Render with the latest values from now on, unless the `with` block fails."""
-        if self.are_changes_shared:
-            self.refused_since = clock.wall()
         self._service.host.journal.write("service", self._service.name, "applying a changed secret")
         old_values, self._values_in_use = self._values_in_use, {}
         try:

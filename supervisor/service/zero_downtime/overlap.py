@@ -164,7 +164,6 @@ class Overlap(ServicePart):
             or release is None
             or ident_key(release) < ident_key(old_run.prepared.package.ident)
             or self._follows_new_leader
-            or self.old_ready_at < self._service.secrets.refused_since
         ):
             return 0.0
         if configured_s is not None:

@@ -55,6 +55,7 @@ from supervisor.model.messages.config import (
 )
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import get_allowed_readers, may_read
+from supervisor.model.secrets.versions import split_name
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import (
     encode_rules,
@@ -98,6 +99,12 @@ def check_with_features(host: Host, group: str, name: str, action: SecretAction)
 def find_rotation_command(host: Host, group: str, name: str) -> str:
     commands = (feature.find_rotation_command(host, group, name) for feature in load_features())
     return next(filter(None, commands), "")
+
+
+def name_secret_in_use(host: Host, group: str, key: str) -> str:
+    """Return the name of the present value of a key that the supervisor itself reads."""
+    names = (feature.find_secret_version(host, group, key) for feature in load_features())
+    return next(filter(None, names), key)
 
 
 def format_readers(host: Host, readers: Iterable[sealed.PublicKey]) -> list[str]:
@@ -522,14 +529,25 @@ async def _update_readers(
 def _is_changeable(
     host: Host, group: str, name: str, secret: sealed.SealedSecret, remove: list[sealed.PublicKey]
 ) -> bool:
-    """Return False for a restricted certificate that would make a change to the group fail.
+    """Return False for a secret that is not meant for this host, and must not fail the change.
 
-    The certificate's own hosts carry out a removal later (see conflicts/settler.py).
+    That is a restricted certificate, or one of several versions of a key. Its own readers carry out
+    a removal later (see conflicts/settler.py).
     """
-    if get_allowed_readers(host.records, group, name) is None:
-        return True
     is_reader = host.ring.identity.key.public_key in secret.readers
+    if get_allowed_readers(host.records, group, name) is None:
+        return is_reader or not _reads_other_version(host, group, name)
     return is_reader and not set(remove).issuperset(secret.readers)
+
+
+def _reads_other_version(host: Host, group: str, name: str) -> bool:
+    key, own_key = split_name(name)[0], host.ring.identity.key.public_key
+    versions = (
+        sealed.get_stored_secret(host.records, group, other)
+        for other in sealed.list_secret_names(host.records, group)
+        if split_name(other)[0] == key
+    )
+    return any(version is not None and own_key in version.readers for version in versions)
 
 
 def build_remote_readers_error(host: Host, group: str) -> DeniedError:

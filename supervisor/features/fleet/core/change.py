@@ -13,6 +13,8 @@ state in the group's rollout document, so a change needs no controller.
   returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
 - The step of a group that was not working is not cancelled, and never returns either.
 - Whatever the edit removes is retained until all steps are done.
+- A change can have later *rounds*, as when a server drops a password that its clients have left.
+  Each round is a change of its own, which begins once the previous one is done.
 
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
 is the result of its last finished rollout. A *move* is what the group's hosts must do next for a
@@ -97,6 +99,22 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
     steps: tuple[GroupStep, ...] = ()
     retained_services: dict[str, RetainedService] = {}
     retained_keys: tuple[str, ...] = ()  # The texts of the origin keys that the edit removes.
+    later_rounds: tuple[tuple[GroupStep, ...], ...] = ()
+
+    def list_all_steps(self) -> list[GroupStep]:
+        """Return the steps of all rounds."""
+        return [step for steps in (self.steps, *self.later_rounds) for step in steps]
+
+    def list_rounds(self) -> list[Change]:
+        """Return this change, and then each later round as a change, which removes nothing."""
+        if not self.later_rounds:
+            return [self]
+        steps, remaining = self.later_rounds[0], self.later_rounds[1:]
+        second = Change(id=steps[0].id, revision=self.revision, steps=steps, later_rounds=remaining)
+        return [self, *second.list_rounds()]
+
+    def has_later_step(self, group: str) -> bool:
+        return any(step.group == group for steps in self.later_rounds for step in steps)
 
     def list_removals(self) -> list[str]:
         """Return the names under which the retained services and keys are reported."""

@@ -32,6 +32,7 @@ class StepDraft(Struct, frozen=True, kw_only=True):
     step: GroupStep
     direction: Direction  # It decides the order relative to the groups that it binds.
     has_hosts: bool
+    later_steps: tuple[GroupStep, ...] = ()  # One for each later round that the group is in.
 
 
 class Removals(Struct, frozen=True):
@@ -129,14 +130,15 @@ def build_changes(
     with_hosts = [draft for draft in drafts if draft.has_hosts]
     if with_hosts:
         stages = arrange_stages({draft.step.group: draft.direction for draft in with_hosts}, binds)
-        steps = [replace(draft.step, stage=stages[draft.step.group]) for draft in with_hosts]
+        steps, *later_rounds = _arrange_rounds(with_hosts, stages)
         changes.append(
             Change(
                 id=change_id,
                 revision=revision,
-                steps=tuple(sorted(steps, key=lambda step: (step.stage, step.group))),
+                steps=steps,
                 retained_services=removals.services,
                 retained_keys=removals.keys,
+                later_rounds=tuple(later_rounds),
             )
         )
     changes += [
@@ -145,6 +147,17 @@ def build_changes(
         if not draft.has_hosts
     ]
     return tuple(changes)
+
+
+def _arrange_rounds(
+    drafts: Sequence[StepDraft], stages: Mapping[str, int]
+) -> list[tuple[GroupStep, ...]]:
+    """Return the steps of each round. A group has the same stage in all of them."""
+    rounds: dict[int, list[GroupStep]] = {}
+    for draft in sorted(drafts, key=lambda draft: (stages[draft.step.group], draft.step.group)):
+        for number, step in enumerate((draft.step, *draft.later_steps)):
+            rounds.setdefault(number, []).append(replace(step, stage=stages[step.group]))
+    return [tuple(steps) for steps in rounds.values()]
 
 
 def _add_bound_removals(

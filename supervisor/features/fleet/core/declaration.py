@@ -19,6 +19,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from steadlib.limits import SERVICES_MAX
 from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.model.secrets.versions import name_version, split_name
 from supervisor.model.spec.spec import ServiceSpec
 
 REBOOT_WINDOW_S: Final = 7200.0
@@ -142,7 +143,8 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
         schedule: A cron expression. Empty means hourly.
         key_name: The name of the secret with a service's encryption key. It is the fingerprint of
             the fleet's backup key, so a new key gets a new name.
-        access_name: The name of the secret with the credentials for `place`, and changes with it.
+        access_name: The name of the secret with the credentials for `place`. Another place or
+            a rotation gives it a new name.
         services: The services that are backed up to `place`.
         is_declined: Whether the file has turned all backups off.
     """
@@ -194,6 +196,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     config_versions: dict[str, int] = {}
     config_hashes: dict[str, str] = {}
     secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
+    # The version of each GROUP:KEY, unless that is 0. A key that has left the file keeps its entry.
+    secret_versions: dict[str, int] = {}
     electors: dict[str, DeclaredElectors] = {}  # By group.
     reader_roles: dict[str, tuple[str, ...]] = {}  # The roles that read each group's secrets.
     # If the file has dropped `alerts`, the time at which their webhook was stored. The hosts delete
@@ -207,6 +211,18 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the groups of the services, and those that the file only configures."""
         groups = {str(service.parse().service_group) for service in self.services.values()}
         return sorted(groups.union(self.config_scopes))
+
+    def get_secret_version(self, group: str, key: str) -> int:
+        return self.secret_versions.get(f"{group}:{key}", 0)
+
+    def name_stored_secret(self, group: str, key: str) -> str:
+        """Return the name under which the ring stores the declared value of a key."""
+        return name_version(key, self.get_secret_version(group, key))
+
+    def find_secret_name(self, group: str, stored_name: str) -> str:
+        """Return the [secret] table of which a stored value is a version, or ""."""
+        locations = (f"{group}:{key}" for key in (stored_name, split_name(stored_name)[0]))
+        return next(filter(None, map(self.secret_names.get, locations)), "")
 
     def list_built_releases(self) -> dict[str, str]:
         """Return the release of each service that has a plan."""

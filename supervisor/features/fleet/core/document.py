@@ -9,7 +9,9 @@ else follows from it on the hosts.
   IDs of the revisions that it builds on, from which a host can tell what its author knew.
 - A service *moves* if the file changes its `group`.
 
-Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read.
+Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read. Format 3
+adds the versions of secrets and the later rounds of a change. A revision without either is stored
+in format 2, so that hosts with Stead 0.5.0 can follow it.
 """
 
 from __future__ import annotations
@@ -41,7 +43,8 @@ from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 
-FORMAT: Final = 2
+FORMAT: Final = 3  # The newest one.
+UNVERSIONED_FORMAT: Final = 2
 # The ring adds its own data to a record: the list of earlier writes and, after a conflict, a proof.
 # The 6 KiB leave room for them.
 BODY_MAX: Final = RING_CONFIG_MAX - 6 * KIB
@@ -72,6 +75,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         moves: The groups into which a service has been moved.
         spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
+        replaced_secrets: The earlier version of each GROUP:KEY that this revision has changed.
         earlier: The author, time and summary of the preceding revisions, oldest first.
         permits: In a locked ring, the operator's signed lists of who may run each group.
     """
@@ -83,12 +87,19 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     moves: dict[str, GroupMove] = {}
     spec_hashes: dict[str, tuple[str, ...]] = {}
     edited_services: tuple[str, ...] = ()
+    replaced_secrets: dict[str, int] = {}
     earlier: tuple[FleetRevision, ...] = ()
     permits: tuple[Approval, ...] = ()
 
     @property
     def id(self) -> bytes:
         return self.ancestry[0] if self.ancestry else b""
+
+    @property
+    def format(self) -> int:
+        """The oldest format that can store this content."""
+        has_rounds = any(change.later_rounds for change in self.changes)
+        return FORMAT if self.declaration.secret_versions or has_rounds else UNVERSIONED_FORMAT
 
     def approves_spec(self, group: str, spec: str) -> bool:
         """Return whether this document has a spec or its hash. A locked ring runs no other spec.
@@ -130,7 +141,7 @@ class Document(Struct, frozen=True):
 
     @property
     def format(self) -> int:
-        return 1 if self.spec_changes is not None else FORMAT
+        return 1 if self.spec_changes is not None else self.content.format
 
 
 NO_DOCUMENT: Final = Document()
@@ -169,7 +180,7 @@ def _parse_record(record: Record) -> Document:
             SUBJECT, "was published by a newer version of Stead", next="upgrade Stead on this host"
         )
     spec_changes = None
-    if body.format == FORMAT:
+    if body.format >= UNVERSIONED_FORMAT:
         content = unpack(body.content, Content)
     else:
         first = unpack(body.content, FirstContent)
@@ -184,6 +195,7 @@ def _parse_record(record: Record) -> Document:
         services=services,
         checkout=body.checkout,
         releases=content.declaration.list_built_releases(),
+        replaced_secrets=content.replaced_secrets,
     )
     return Document(revision, content, (*content.earlier, latest), spec_changes)
 
@@ -208,7 +220,7 @@ def _validate_content(content: Content) -> None:
     specs = [*content.base_specs.values(), *(move.former_spec for move in content.moves.values())]
     for change in content.changes:
         specs += [service.spec for service in change.retained_services.values()]
-        for step in change.steps:
+        for step in change.list_all_steps():
             ServiceGroup.parse(step.group)
     for text in specs:
         parse_spec(text)
@@ -218,7 +230,7 @@ def encode_document(
     content: Content, *, by: str, at: float, summary: str, checkout: Checkout | None = None
 ) -> bytes:
     """Return the document's body, or raise LimitError."""
-    body = encode(to_plain(Body(FORMAT, pack(content), by, at, summary, checkout)))
+    body = encode(to_plain(Body(content.format, pack(content), by, at, summary, checkout)))
     sizes = (
         (len(body), BODY_MAX, "after"),
         (len(encode(to_plain(content))), UNPACKED_MAX, "before"),
@@ -244,5 +256,10 @@ def revise(parent: Document, declaration: Declaration, revision: int) -> Content
         edited_services=tuple(
             name for name in names if before.services.get(name) != declaration.services.get(name)
         ),
+        replaced_secrets={
+            location: before.secret_versions.get(location, 0)
+            for location in before.secret_names
+            if before.secret_versions.get(location) != declaration.secret_versions.get(location)
+        },
         earlier=parent.history[1 - HISTORY_KEPT :],
     )

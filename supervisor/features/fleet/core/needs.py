@@ -16,6 +16,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         may_rename_user, may_rename_database: Whether the application reads the name from its
             configuration, so that the fleet can choose another one.
+        may_switch_user: Whether it can log in as another user, and keep its database.
         has_database_key: Whether it declares a database. Otherwise, that has the user's name.
         ignores_password: Whether its [connections] pass the address on, but no password.
         has_literal: Whether the application holds the password itself.
@@ -26,6 +27,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     database: str = ""
     may_rename_user: bool = False
     may_rename_database: bool = False
+    may_switch_user: bool = False
     has_database_key: bool = False
     ignores_password: bool = False
     has_literal: bool = False
@@ -48,6 +50,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         disables_accounts: Whether it is a server on which a deleted account loses its login.
         chooses_standbys: Whether it is a PostgreSQL that replicates synchronously by itself.
         can_be_durable: Whether it is a Redis server with the setting `durable`.
+        has_second_password: Whether it is a server that adds `second_password` without a restart.
     """
 
     release: str
@@ -64,6 +67,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     disables_accounts: bool = False
     chooses_standbys: bool = False
     can_be_durable: bool = False
+    has_second_password: bool = False
 
     def without_literals(self) -> PackageNeeds:
         logins = {kind: replace(login, literal=None) for kind, login in self.logins.items()}

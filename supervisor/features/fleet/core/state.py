@@ -96,6 +96,8 @@ class FleetRevision(Struct, kw_only=True):
     services: list[str] = []  # The services that it has changed.
     checkout: Checkout | None = None  # None if the file was not in Git.
     releases: dict[str, str] = {}  # The release of each service that has a plan.
+    # The earlier version of each GROUP:KEY whose secret it has changed.
+    replaced_secrets: dict[str, int] = {}
     has_failed: bool = False
 
     @property

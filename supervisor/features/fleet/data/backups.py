@@ -18,9 +18,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from hart.config.secret_reference import references
 from steadlib.errors import ConflictError, InputError, SteadError, UnavailableError, with_next
 from steadlib.messages import to_plain
 from steadlib.wire import encode
+from supervisor.api.commands.configuration.config_secret import name_secret_in_use
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
@@ -35,7 +37,8 @@ from supervisor.features.fleet.data.observer import get_kind
 from supervisor.features.fleet.data.obstacles import format_restore_command
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.worker import Activity, run_task
-from supervisor.features.notifications.message import SECRETS_GROUP
+from supervisor.features.fleet.secrets.saved_values import read_saved_secrets
+from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
@@ -307,14 +310,11 @@ class ServiceBackups:
         records = filter(None, map(host.records.get, keys))
         versions = [[record.key, record.version.major] for record in records]
         has_data = view.known is not None
-        return hash16(encode([str(service.release), has_data, versions])).hex()[:16]
-
-    def _read_secrets(self, group: str) -> dict[str, str]:
-        host, secrets = self._host, {}
-        for name in sealed.list_secret_names(host.records, group):
-            with suppress(SteadError):  # It is deleted, or is meant for other hosts.
-                secrets[name] = sealed.read(host.records, host.ring.identity.key, f"{group}/{name}")
-        return secrets
+        inputs = [str(service.release), has_data, versions]
+        if view.declaration.secret_versions:  # A stored value is saved only once it is in use.
+            inputs += sorted(map(str, references(service.run.cfg or {}).values()))
+            inputs += [name_secret_in_use(host, SECRETS_GROUP, URL_SECRET_NAME)]
+        return hash16(encode(inputs)).hex()[:16]
 
     def _collect_group(self, view: RingView, service: Service) -> SavedGroup:
         host, group, release = self._host, service.spec.service_group, str(service.release or "")
@@ -329,11 +329,11 @@ class ServiceBackups:
             file.name: b64encode(file.data).decode() for file in host.group_files.files(group)[0]
         }
         return SavedGroup(
-            secrets=self._read_secrets(str(group)),
+            secrets=read_saved_secrets(host, view.declaration, str(group), service.run.cfg or {}),
             files=files,
             documents=documents,
             release=release,
-            alerts=self._read_secrets(SECRETS_GROUP),
+            alerts=read_saved_secrets(host, view.declaration, SECRETS_GROUP, {}),
             record=to_plain(collect_record(view.declaration, self._name, release)),
         )
 

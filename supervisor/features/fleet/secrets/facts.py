@@ -15,7 +15,9 @@ from __future__ import annotations
 from hart.config.secret_reference import references
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.host import Host
+from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import SecretFacts
+from supervisor.features.fleet.secrets import obsolete_values
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import is_restricted
@@ -41,9 +43,24 @@ def inspect_secrets(host: Host, group: ServiceGroup) -> dict[str, SecretFacts]:
             stamp=secret.at,
             is_used=f"{group}/{name}" in used_secrets,
             is_restricted=is_restricted(name, secrets),
+            is_exposed=secret.is_exposed,
         )
         for name, secret in secrets.items()
     }
+
+
+def list_obsolete(host: Host, group: str, declaration: Declaration) -> list[str]:
+    secrets = inspect_secrets(host, ServiceGroup.parse(group))
+    return obsolete_values.list_obsolete(declaration, group, secrets)
+
+
+def find_stored_name(host: Host, declaration: Declaration, group: str, key: str) -> str:
+    """Return the name of the value to use for a key that no configuration refers to."""
+    declared = declaration.name_stored_secret(group, key)
+    by_hand_at, declared_at = (
+        sealed.read_stamp(host.records, f"{group}/{name}") for name in (key, declared)
+    )
+    return key if by_hand_at > declared_at else declared
 
 
 def list_excluded(host: Host, group: str) -> list[str]:

@@ -6,7 +6,7 @@ The hosts do this themselves, so it also happens if `stead apply` is interrupted
   permission that `stead apply` has left on this host's disk, and that expires after an hour.
 - A listed or formerly listed host without the role is removed once it has unloaded the service, and
   no rollout of the edit can still be rolled back.
-- The webhook for alerts is deleted if the file no longer declares it.
+- The webhook for alerts is deleted if the file no longer declares it, and so are obsolete values.
 """
 
 from __future__ import annotations

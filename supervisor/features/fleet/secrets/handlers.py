@@ -28,8 +28,9 @@ from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.secrets.consents import Consent
-from supervisor.features.fleet.secrets.facts import list_excluded
+from supervisor.features.fleet.secrets.facts import list_excluded, list_obsolete
 from supervisor.features.fleet.secrets.follower import ReaderFollower
 from supervisor.features.fleet.secrets.messages import (
     AwaitReaders,
@@ -38,12 +39,12 @@ from supervisor.features.fleet.secrets.messages import (
     CopyFleetSecret,
     ExcludeReaders,
     StoreFleetSecret,
-    StoreFleetSecrets,
     hash_value,
 )
 from supervisor.features.snapshots import role_key
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.secrets import removed_readers, sealed
+from supervisor.model.secrets.versions import split_name
 from supervisor.model.spec.spec import ServiceGroup
 
 
@@ -67,13 +68,11 @@ async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallbac
     config_secret.check_with_features(host, group, key, "apply")
     secret = sealed.parse(request.body).with_admitted(list_admitted(host, group, key))
     await config_secret.store_value(host, replace(request, body=secret.encode_body()))
-
-
-@handler()
-async def store_secrets(host: Host, request: StoreFleetSecrets, say: ProgressCallback) -> None:
-    for value in request.values:
-        sent = replace(value, by=request.by, unprivileged=request.unprivileged)
-        await store_secret(host, sent, say)
+    if host.records.is_locked and split_name(key)[1]:  # Hosts could not sign the deletions.
+        with suppress(InputError):
+            declaration = read_document(host.records).content.declaration
+            for name in list_obsolete(host, group, declaration):
+                await config_secret.remove_secret(host, group, name, format_author(host, request))
 
 
 @handler()

@@ -15,13 +15,6 @@ class StoreFleetSecret(StoreSecret, tag="fleet secret store"):
     required_role = OperatorRole.ADMINISTER
 
 
-class StoreFleetSecrets(Request[None], tag="fleet secret rotate"):
-    """Store the keys of one secret, which must not differ if the command is killed."""
-
-    required_role = OperatorRole.ADMINISTER
-    values: list[StoreFleetSecret]
-
-
 class ExcludeReaders(GroupRequest[None], tag="fleet secret exclude", kw_only=True):
     """Record removals, which the remaining readers carry out, or let hosts be admitted again."""
 

@@ -1,4 +1,4 @@
-"""Remove the readers that have lost their roles, and a webhook that the file no longer declares.
+"""Remove the readers that have lost their roles, obsolete values, and an undeclared webhook.
 
 A *leaving* reader is a host that the file lists, or once listed, and that has none of the group's
 roles. Its removal is *due* once it has unloaded the service (rules.py has the exceptions). This
@@ -31,11 +31,11 @@ from supervisor.features.fleet.secrets import facts, rules
 from supervisor.features.fleet.secrets.rules import Departure, GroupReaders
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
     URL_SECRET_NAME,
 )
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import is_certificate_secret
+from supervisor.model.secrets.versions import KEPT_VALUES, split_name
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permit_secret import has_rules
 
@@ -51,7 +51,7 @@ class Removals:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._due_since: dict[str, float] = {}  # By group.
+        self._due_since: dict[str, float] = {}  # By what is to be removed.
         # A cache: a group had no leaving readers with this revision and these stored secrets.
         self._settled_records: dict[str, object] = {}
 
@@ -67,7 +67,29 @@ class Removals:
             has_aws_role = any("aws" in declaration.roles.get(role, {}) for role in roles)
             if not has_aws_role and any(role in own_roles for role in roles):
                 is_waiting |= await self._remove_readers(group, document, previously_due)
+            is_waiting |= await self._delete_obsolete(group, document, previously_due)
         return is_waiting
+
+    async def _delete_obsolete(
+        self, group: str, document: Document, previously_due: Mapping[str, float]
+    ) -> bool:
+        """Delete a group's obsolete values in this host's turn. Return whether to check again."""
+        host, declaration = self._host, document.content.declaration
+        names = sealed.list_secret_names(host.records, group)
+        if sum(split_name(name)[1] > 0 for name in names) <= KEPT_VALUES:
+            return False  # This spares most groups the decoding of their secrets.
+        if not (obsolete := facts.list_obsolete(host, group, declaration)):
+            return False
+        # The group's members also know the older configurations that they still run.
+        members = frozenset(member.sys.member_id for member in host.census.members(group))
+        writers = members or frozenset(self._list_hosts(document))
+        if host.sys.member_id not in writers:
+            return False
+        if self._is_own_turn(f"values of {group}", writers, document, previously_due):
+            for name in obsolete:
+                await host.ring.put(sealed.record_key(group, name), None, expect=None)
+            host.journal.write("config", group, f"deleted the old values {', '.join(obsolete)}")
+        return True
 
     async def _remove_readers(
         self, group: str, document: Document, previously_due: Mapping[str, float]
@@ -102,18 +124,21 @@ class Removals:
 
     async def _stop_alerts(self, document: Document, previously_due: Mapping[str, float]) -> bool:
         """Delete a withdrawn webhook in this host's turn. Return whether to check again."""
-        host, stamp = self._host, document.content.declaration.withdrawn_webhook_stamp
+        host, declaration = self._host, document.content.declaration
+        stamp = declaration.withdrawn_webhook_stamp
         # With reader rules, AWS instances read the webhook, which leaves it to `stead apply`.
         if not stamp or has_rules(host.ring, SECRETS_GROUP):
             return False
-        webhook = sealed.get_stored_secret(host.records, SECRETS_GROUP, URL_SECRET_NAME)
+        url_name = facts.find_stored_name(host, declaration, SECRETS_GROUP, URL_SECRET_NAME)
+        webhook = sealed.get_stored_secret(host.records, SECRETS_GROUP, url_name)
         if webhook is None or webhook.at != stamp:
             return False
         senders = frozenset(reader.hex() for reader in webhook.get_reader_ids())
         if host.sys.member_id not in senders:
             return False
         if self._is_own_turn(SECRETS_GROUP, senders, document, previously_due):
-            for name in (SIGNING_SECRET_NAME, URL_SECRET_NAME):
+            names = sealed.list_secret_names(host.records, SECRETS_GROUP)
+            for name in rules.list_webhook_values(names, url_name):
                 # An operator's concurrent write wins over this one, so a new webhook stays.
                 await host.ring.put(sealed.record_key(SECRETS_GROUP, name), None, expect=None)
             host.journal.write("config", SECRETS_GROUP, "stopped the alerts, as the fleet declares")
@@ -122,12 +147,16 @@ class Removals:
     def _read_group(self, group: str, declaration: Declaration) -> GroupReaders:
         """Describe a group, without the values that a command has stored for its next revision."""
         host = self._host
+        locations = (location.partition(":") for location in declaration.secret_names)
+        declared = {
+            declaration.name_stored_secret(group, key)
+            for owner, _, key in locations
+            if owner == group
+        }
         secrets = {
             key: secret
             for key, secret in facts.inspect_secrets(host, ServiceGroup.parse(group)).items()
-            if secret.is_used
-            or is_certificate_secret(key)
-            or f"{group}:{key}" in declaration.secret_names
+            if secret.is_used or is_certificate_secret(key) or key in declared
         }
         return GroupReaders(
             group=group,
@@ -143,7 +172,7 @@ class Removals:
 
     def _is_own_turn(
         self,
-        group: str,
+        subject: str,
         writers: frozenset[str],
         document: Document,
         previously_due: Mapping[str, float],
@@ -153,7 +182,7 @@ class Removals:
         reachable = [peer for peer in self._list_hosts(document).values() if peer.is_reachable]
         if any(peer.revision > document.revision for peer in reachable):
             return False  # This host's declaration is outdated.
-        self._due_since[group] = previously_due.get(group, clock.now())
+        self._due_since[subject] = previously_due.get(subject, clock.now())
         able = [bytes.fromhex(peer.member_id) for peer in reachable if peer.member_id in writers]
         delay_s = SETTLE_S + start_delay_s(host.ring.identity.key.id, author=b"", alive=able)
-        return clock.now() - self._due_since[group] >= delay_s
+        return clock.now() - self._due_since[subject] >= delay_s

@@ -19,6 +19,8 @@ from supervisor.features.fleet.core.backup_rules import get_reading_service
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.fleet.planning_messages import SecretFacts
+from supervisor.features.notifications.message import SIGNING_SECRET_NAME, URL_SECRET_NAME
+from supervisor.model.secrets.versions import split_name
 
 
 class Departure(Enum):
@@ -120,3 +122,13 @@ def _judge_host(
     roles = declaration.list_roles(host.member_id, host.claimed_roles)
     keeps_service = service in declaration.list_services(roles)
     return Departure.DUE if keeps_service else Departure.UNLOADING
+
+
+def list_webhook_values(stored_names: Iterable[str], url_name: str) -> list[str]:
+    """Return what to delete when alerts end: all versions of the webhook's two secrets.
+
+    The URL in use, `url_name`, comes last, because it shows that work is left.
+    """
+    keys = (SIGNING_SECRET_NAME, URL_SECRET_NAME)
+    others = [name for name in stored_names if split_name(name)[0] in keys and name != url_name]
+    return [*sorted(others), url_name]

@@ -112,10 +112,13 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
     stamps: dict[str, float] = {}
     stamps_by_name: dict[str, set[float]] = {}
     unshared: set[str] = set()
+    references: dict[str, str] = {}  # The GROUP/NAME of each declared value.
     for location, name in declaration.secret_names.items():
         group, _, key = location.partition(":")
+        stored_name = declaration.name_stored_secret(group, key)
+        references[location] = f"{group}/{stored_name}"
         with suppress(InputError):
-            if secret := sealed.get_stored_secret(host.records, group, key):
+            if secret := sealed.get_stored_secret(host.records, group, stored_name):
                 stamps[location] = secret.at
                 stamps_by_name.setdefault(name, set()).add(secret.at)
                 roles = declaration.reader_roles.get(group, ())
@@ -126,15 +129,13 @@ def read_secret_states(host: Host, declaration: Declaration) -> dict[str, Secret
     for location, name in declaration.secret_names.items():
         if location not in stamps:
             states[location] = SecretState.MISSING
-        elif _is_rejected(host.census, location.replace(":", "/", 1), stamps[location]):
+        elif _is_rejected(host.census, references[location], stamps[location]):
             states[location] = SecretState.REJECTED
         elif len(stamps_by_name[name]) > 1:
             states[location] = SecretState.DIVERGED
         elif location in unshared:
             states[location] = SecretState.UNSHARED
-        elif secret_reports.is_spreading(
-            host.census, location.replace(":", "/", 1), stamps[location]
-        ):
+        elif secret_reports.is_spreading(host.census, references[location], stamps[location]):
             states[location] = SecretState.SPREADING
         else:
             states[location] = SecretState.IN_USE

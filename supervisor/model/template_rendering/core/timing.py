@@ -27,7 +27,6 @@ class Change(Struct, frozen=True, kw_only=True):
     changes_leader: bool = False
     changes_bound_leader: bool = False
     has_lost_servers: bool = False  # Whether the old files name only stopped members of a bind.
-    replaces_refused_secret: bool = False  # Whether it does so without interrupting its clients.
     changes_config: bool = False  # False if only other members have changed.
     is_applied_at_once: bool = False  # Whether the operator applied it without a rollout.
     is_rolling: bool = False
@@ -89,8 +88,8 @@ def choose_timing(change: Change) -> Timing:
         and not change.changes_config
     ):
         return Timing.WHEN_BOUND  # The service could not start again.
-    # No turn protects a client of a former leader, of stopped servers or with a refused password.
-    if change.changes_bound_leader or change.has_lost_servers or change.replaces_refused_secret:
+    # No turn protects a client of a former leader or of stopped servers.
+    if change.changes_bound_leader or change.has_lost_servers:
         return Timing.NOW
     if change.stops_a_process and change.is_rolling and not change.is_applied_at_once:
         return Timing.IN_TURN

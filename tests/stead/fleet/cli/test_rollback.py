@@ -43,20 +43,20 @@ def build_history(text):
     ],
 )
 def test_the_default_is_the_last_good_revision_before_the_present_state(history, expected):
-    assert choose_target(build_history(history), None).revision == expected
+    assert choose_target(build_history(history), None, {}).revision == expected
 
 
 @pytest.mark.parametrize("history", ["", "a1", "a1!", "a1! a2", "a1 a2 a1"])
 def test_a_rollback_needs_an_earlier_good_revision(history):
     with raises_error("conflict", thing="the fleet"):
-        choose_target(build_history(history), None)
+        choose_target(build_history(history), None, {})
 
 
 def test_a_number_selects_any_recorded_revision():
     history = build_history("a1 a2! a3")
-    assert choose_target(history, 2) is history[1]
+    assert choose_target(history, 2, {}) is history[1]
     with raises_error("not_found", thing="revision 4"):
-        choose_target(history, 4)
+        choose_target(history, 4, {})
 
 
 def test_a_rollback_keeps_the_present_hosts_with_the_roles_that_existed():

@@ -7,6 +7,7 @@ from stead.project.configuration import variables
 from stead.project.configuration.variables import SET_VARIABLES_MAX
 from steadlib.errors import FormatError, LimitError, UsageError
 from supervisor.gossip.records.records import RING_DOCUMENTS
+from supervisor.model.secrets.versions import choose_next_version
 
 
 def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
@@ -119,5 +120,5 @@ def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None
 
 def test_secret_version_increases_even_if_clock_goes_backward() -> None:
     """The version is the time in milliseconds, unless a stored version is higher."""
-    assert variables.choose_secret_version(["env.KEY", "env.KEY.v5000"], now_s=7.0) == 7000
-    assert variables.choose_secret_version(["env.KEY", "env.KEY.v9000"], now_s=7.0) == 9001
+    assert choose_next_version(["env.KEY", "env.KEY.v5000"], now_s=7.0) == 7000
+    assert choose_next_version(["env.KEY", "env.KEY.v9000"], now_s=7.0) == 9001

@@ -17,7 +17,11 @@ EXECUTE IMMEDIATE IFNULL(CONCAT('ALTER USER IF EXISTS ', @deleted), 'DO 0');
 DELETE FROM mysql.stead_accounts WHERE NOT is_listed;
 {{#each cfg.accounts}}
 CREATE USER IF NOT EXISTS '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
+{{#if (lookup this "second_password")}}
+ALTER USER '{{@key}}'@'%' IDENTIFIED VIA mysql_native_password USING PASSWORD('{{strReplace password "'" "''"}}') OR mysql_native_password USING PASSWORD('{{strReplace second_password "'" "''"}}');
+{{else}}
 ALTER USER '{{@key}}'@'%' IDENTIFIED BY '{{strReplace password "'" "''"}}';
+{{/if}}
 {{!-- A grant becomes a comment if an account's `database` key reserves the same database. --}}
 {{#if (lookup this "role")}}
 {{#unless (lookup (lookup @root.cfg.accounts role) "database")}}
@@ -30,7 +34,11 @@ CREATE DATABASE IF NOT EXISTS `{{@key}}`;
 {{/each}}
 {{#if (and cfg.application.user (lookup (lookup cfg.accounts "app") "password"))}}
 CREATE USER IF NOT EXISTS '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
+{{#if (and (eq cfg.application.login "generated") (lookup cfg.accounts.app "second_password"))}}
+ALTER USER '{{cfg.application.user}}'@'%' IDENTIFIED VIA mysql_native_password USING PASSWORD('{{strReplace cfg.accounts.app.password "'" "''"}}') OR mysql_native_password USING PASSWORD('{{strReplace cfg.accounts.app.second_password "'" "''"}}');
+{{else}}
 ALTER USER '{{cfg.application.user}}'@'%' IDENTIFIED BY '{{#if (eq cfg.application.login "generated")}}{{strReplace cfg.accounts.app.password "'" "''"}}{{else}}{{strReplace cfg.application.literal "'" "''"}}{{/if}}';
+{{/if}}
 CREATE DATABASE IF NOT EXISTS `{{cfg.application.database}}`;
 {{#each cfg.accounts}}{{#if (and (eq (lookup this "database") @root.cfg.application.database) (ne @root.cfg.application.user "root"))}}-- {{/if}}{{/each}}GRANT ALL PRIVILEGES ON {{#if (eq cfg.application.user "root")}}*{{else}}`{{strReplace cfg.application.database "_" "\\_"}}`{{/if}}.* TO '{{cfg.application.user}}'@'%';
 {{/if}}
