@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import Final
 
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.present_secrets import name_present_value
 from stead.fleet.ring import RingState
-from stead.fleet.secrets.present_values import name_present_value
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 
 WEBHOOK_KEY: Final = f"{SECRETS_GROUP}:{URL_SECRET_NAME}"

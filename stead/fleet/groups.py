@@ -132,8 +132,12 @@ def add_rounds(plan: GroupPlan, overlaps: Overlaps) -> GroupPlan:
     for name, request in plan.requests.items():
         texts = overlaps.interim_configs.get(name, ())
         new_configs |= {f"{name} in round {number}": text for number, text in enumerate(texts, 1)}
-        hashes, servers = tuple(map(hash_text, texts)), overlaps.servers.get(name, ())
-        requests[name] = replace(request, interim_hashes=hashes, after=servers)
+        requests[name] = replace(
+            request,
+            interim_hashes=tuple(map(hash_text, texts)),
+            after=overlaps.servers.get(name, ()),
+            is_hurried=name in overlaps.hurried_groups,
+        )
     return replace(plan, requests=requests, new_configs=new_configs)
 
 

@@ -25,11 +25,11 @@ from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.postgresql_versions import find_upgrade
+from stead.fleet.present_secrets import declare_versions
 from stead.fleet.protection import choose_protection
 from stead.fleet.reboot_keys import list_reboot_settings
 from stead.fleet.records import NO_RECORDS, Records
 from stead.fleet.ring import RingState
-from stead.fleet.secrets.present_values import declare_versions
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from stead.fleet.aws_roles import AwsRole
 from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.placement import list_pinned
+from stead.fleet.present_secrets import name_present_value
 from stead.fleet.ring import RingState
-from stead.fleet.secrets.present_values import name_present_value
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupFacts, SecretFacts

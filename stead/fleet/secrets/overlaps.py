@@ -49,10 +49,11 @@ Settings = dict[str, object]  # By dotted key.
 
 
 class Overlaps(Struct, frozen=True, kw_only=True):
-    """The plan for all shared secrets. Both tables are by group."""
+    """The plan for all shared secrets. The tables are by group."""
 
     interim_configs: dict[str, tuple[str, ...]] = {}
     servers: dict[str, tuple[str, ...]] = {}  # The groups that must change before a client.
+    hurried_groups: frozenset[str] = frozenset()  # Their old and new values cannot overlap.
     risks: tuple[Step, ...] = ()
 
 
@@ -68,13 +69,16 @@ def plan_overlaps(inputs: Inputs, configs: Mapping[str, str]) -> Overlaps:
     tables = {group: loads(text, thing=group) for group, text in configs.items()}
     settings: dict[str, dict[int, Settings]] = {}
     servers: dict[str, set[str]] = {}
+    hurried_groups: set[str] = set()
     risks = []
     for name, secret in inputs.fleet.secrets.items():
         groups = {key.group for key in secret.keys if key.is_configured}
         if len(groups) < 2:
             continue
         if (rounds := SharedSecret(inputs, name, tables).plan_rounds()) is None:
-            risks += _plan_refused_logins(inputs, name)
+            if inputs.replaces_value(name) or inputs.restores_value(name):
+                hurried_groups |= groups
+                risks.append(_plan_refused_logins(inputs, name))
             continue
         for group, group_rounds in rounds.settings.items():
             for number, values in enumerate(group_rounds):
@@ -87,6 +91,7 @@ def plan_overlaps(inputs: Inputs, configs: Mapping[str, str]) -> Overlaps:
             for group, by_round in settings.items()
         },
         servers={group: tuple(sorted(names)) for group, names in servers.items()},
+        hurried_groups=frozenset(hurried_groups),
         risks=tuple(risks),
     )
 
@@ -95,10 +100,8 @@ def _render(table: Mapping[str, Any], settings: Settings) -> str:
     return dumps(merge(table, *(nest_value(key, value) for key, value in settings.items())))
 
 
-def _plan_refused_logins(inputs: Inputs, name: str) -> list[Step]:
-    """Return a risk if a secret whose values cannot overlap gets another one."""
-    if not inputs.replaces_value(name) and not inputs.restores_value(name):
-        return []
+def _plan_refused_logins(inputs: Inputs, name: str) -> Step:
+    """Return the risk of changing a secret whose values cannot overlap."""
     advice = "see docs/reference/fleet-file.md#rotation"
     for key in inputs.fleet.secrets[name].keys:
         service = ServiceGroup.parse(key.group).service
@@ -108,7 +111,7 @@ def _plan_refused_logins(inputs: Inputs, name: str) -> list[Step]:
         if _get_kind(needs) != POSTGRESQL and not needs.has_second_password:
             advice = f"first run stead apply --rebuild {service}"
     reason = f"requests can fail until all services have the new secret {name}"
-    return [plan_risk("failed requests", reason, advice)]
+    return plan_risk("failed requests", reason, advice)
 
 
 def _get_kind(needs: PackageNeeds) -> str:

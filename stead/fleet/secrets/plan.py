@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
+from stead.fleet.present_secrets import name_present_value
 from stead.fleet.secrets import former_readers, instance_readers, reader_rules, rotation
 from stead.fleet.secrets.actions import (
     Action,
@@ -38,7 +39,6 @@ from stead.fleet.secrets.actions import (
 )
 from stead.fleet.secrets.inputs import GroupAccess, Inputs, list_access
 from stead.fleet.secrets.new_readers import plan_new_readers
-from stead.fleet.secrets.present_values import name_present_value
 from stead.fleet.secrets.values import ValuePlanner
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError

@@ -120,6 +120,7 @@ def list_next_readers(inputs: Inputs, access: GroupAccess, key: SecretKey) -> fr
     if (secret := inputs.find_secret(key)) is None:
         return access.list_first_readers()
     readers = describe_readers(inputs, access)
+    readers = replace(readers, secrets={**readers.secrets, str(key): secret})  # It may be lost.
     departures = rules.judge_departures(readers, declaration, state.members)
     dropped = set(access.facts.excluded)  # Their removal is already recorded.
     # These hosts have lost the group's roles. One that runs the service by hand still needs it.

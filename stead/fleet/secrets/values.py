@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from hart.toml import loads
 from stead.fleet.configuration import build_reference
 from stead.fleet.fleet_file import SecretEntry, SecretKey
+from stead.fleet.present_secrets import find_present_version
 from stead.fleet.secrets.actions import (
     CopiedValue,
     Destination,
@@ -35,7 +36,6 @@ from stead.fleet.secrets.actions import (
 )
 from stead.fleet.secrets.identities import check_identities
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
-from stead.fleet.secrets.present_values import find_present_version
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path

@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey
+from stead.fleet.present_secrets import find_present_version
 from stead.fleet.secrets.inputs import Inputs, list_access
-from stead.fleet.secrets.present_values import find_present_version
 from stead.fleet.secrets.values import ValuePlanner
 from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.messages import build_unversioned_error

@@ -80,6 +80,7 @@ class GroupRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     seen_version: int = 0  # The version of the configuration with which the file was compared.
     interim_hashes: tuple[str, ...] = ()  # The staged texts that it gets first, one in each round.
     after: tuple[str, ...] = ()  # The groups that must change before it, besides those it binds.
+    is_hurried: bool = False  # Whether requests fail until it has the secrets of other groups.
 
 
 class PublishFleet(Request[int], tag="fleet publish"):

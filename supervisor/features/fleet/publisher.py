@@ -216,6 +216,7 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
             config=text,
             scope=declaration.config_scopes.get(name, ConfigScope()),
             interim_configs=interim_configs,
+            is_hurried=name in requests and requests[name].is_hurried,
         )
     return groups
 

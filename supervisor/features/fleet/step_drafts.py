@@ -179,6 +179,7 @@ class StepPreparation:
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
             is_move=self.is_move or (self._inherits_base() and self._was_move()),
+            is_hurried=self._wanted.is_hurried and keeps_release and self._keeps_spec(),
             newest_version=self._host.group_configs.current_version(self._group),
             may_return=not is_addition and self._is_working(),
         )
@@ -212,6 +213,9 @@ class StepPreparation:
         # A step `is_unsettled` while its rollout or its return is running or still to come.
         may_have_to_return = progress.has_left_base and progress.step.may_return
         return progress.must_return or (may_have_to_return and progress.is_unsettled)
+
+    def _keeps_spec(self) -> bool:
+        return is_same_spec(self._record.current_spec, self._wanted.spec)
 
     def _was_move(self) -> bool:
         return self._earlier is not None and self._earlier.step.is_move

@@ -47,6 +47,8 @@ from supervisor.service.data.database_releases import is_refusing_data
 
 # Loading the dump of a large database can take many hours.
 CONVERSION_DEADLINE_S: Final = 2 * 86_400.0
+# In a hurried step, this catches a member that exits right after its start.
+HURRIED_TRIAL_S: Final = 2.0
 
 
 class StepRollouts:
@@ -314,6 +316,8 @@ class StepRollouts:
         else:
             policy = self._host.proposer.policy_of(self._group)
             strategies = {member.strategy for member in self._view.list_members(self._group)}
+        if self._step.is_hurried:
+            policy = replace(policy, min_healthy_s=min(policy.min_healthy_s, HURRIED_TRIAL_S))
         return policy.as_single_batch() if strategies == {Strategy.AT_ONCE} else policy
 
     def _build_mark(self, state: StepState, reason: str = "") -> FleetMark:

@@ -8,11 +8,16 @@ import pytest
 from stead.fleet.implied.complete import Completion
 from stead.fleet.implied.standbys import count_synchronous_hosts
 from steadlib.errors import ConfigError, ConflictError
-from supervisor.model.secrets import sealed
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.fleet_files import apply, plan, read_stored_config, refuse
+from tests.support.sim.fleet.fleet_files import (
+    apply,
+    plan,
+    read_declared_secret,
+    read_stored_config,
+    refuse,
+)
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 
 pytestmark = pytest.mark.simulation
@@ -84,8 +89,7 @@ def read_config(fleet, service):
 
 
 def read_secret(fleet, service, key):
-    host = fleet.hosts[0].internals
-    return sealed.read(host.records, host.ring.identity.key, f"{service}.default/{key}")
+    return read_declared_secret(fleet.hosts[0], f"{service}.default", key)
 
 
 def list_databases(fleet):

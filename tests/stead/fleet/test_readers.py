@@ -19,6 +19,7 @@ from tests.support.sim.fleet.fleet_files import (
     apply,
     create_token,
     environ,
+    find_secret,
     fleet,
     get_password,
     launch,
@@ -242,7 +243,9 @@ def test_a_lost_value_is_not_replaced_before_the_publication(fleet, monkeypatch)
     h2.power_on()
     fleet.wait(60)
     assert h2.serves(password=password)
-    assert list_readers(h1) == ["h2"]
+    assert list(find_secret(h1, GROUP, "password").readers) == [
+        h2.internals.ring.identity.key.public_key
+    ]
 
 
 def test_a_rotation_does_not_wait_for_the_failure_that_it_repairs(fleet, environ):
@@ -278,7 +281,7 @@ def webhook(environ, monkeypatch):
 
 
 def has_webhook(fleet):
-    return sealed.get_stored_secret(fleet.hosts[0].internals.records, *WEBHOOK) is not None
+    return find_secret(fleet.hosts[0], *WEBHOOK) is not None
 
 
 @pytest.mark.parametrize("is_locked", [False, True])

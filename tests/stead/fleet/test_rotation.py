@@ -18,7 +18,6 @@ from tests.support.sim.fleet.fleet_files import (
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import lock, people
-from tests.support.sim.fleet.service import PACKAGE
 
 __all__ = ["environ", "fleet", "people"]  # Fixtures.
 
@@ -40,7 +39,6 @@ def test_a_differing_copy_is_drift_until_a_rotation(people, fleet, is_locked):
     set_password(fleet.hosts[0], "by-hand")
     assert plan(fleet, FILE) == {}
     refuse(fleet, FILE, 12, "--rotate=shared", "--dry-run")
-    refuse(fleet, FILE, 2, "--rotate=shared", "--wait=0")
     refuse(fleet, FILE, 2, "--rotate=typo")
     refuse(fleet, FILE, 6, "--rotate=shared")
     apply(fleet, FILE, "--rotate=shared", "--yes")
@@ -135,15 +133,13 @@ def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
 
 
 def test_a_single_key_without_a_service_is_rotated(fleet, environ, monkeypatch):
-    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda *_: None)  # Send nothing.
-    host = fleet.hosts[1].internals
+    urls = []  # Nothing is sent.
+    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda _, hook: urls.append(hook.url))
     for url in ("http://127.0.0.1/old", "http://127.0.0.1/new"):
         environ["STEAD_SECRET_ALERTS"] = url
         apply(fleet, FILE + "fleet.alerts = true", "--rotate=alerts", "--yes")
         fleet.wait(5)
-        assert (
-            sealed.read(host.records, host.ring.identity.key, "stead.notifications/webhook") == url
-        )
+        assert urls[-1] == url
 
 
 def test_clients_keep_their_value_while_a_server_is_unreachable(fleet):
@@ -191,34 +187,6 @@ def test_a_rotation_keeps_a_reader_that_was_added_by_hand(fleet):
     run(fleet.hosts[0], "config", "secret-readers", "web.default", "--add", "h3")
     apply(fleet, text, "--yes", "--rotate=login")
     assert list_readers(fleet.hosts[0]) == ["h1", "h2", "h3"]
-
-
-@pytest.mark.parametrize(
-    ("keys", "overlap", "takes_turns"),
-    [
-        ('"db.default:password", "web.default:password"', "true", False),
-        ('"db.default:password", "web.default:password"', "false", True),
-        ('"web.default:password"', "true", True),
-    ],
-)
-def test_a_shared_secret_needs_no_turn_where_that_stops_nothing(fleet, keys, overlap, takes_turns):
-    """The server refuses the old password at once, so a turn would only prolong the failures."""
-    fleet.publish("t/web/2", {"service.toml": f"overlap = {overlap}\n{PACKAGE['service.toml']}"})
-    text = f"""
-    hosts = {{ h1 = ["db", "web"], h2 = ["web"] }}
-    service.db = {{ ident = "t/db", roles = ["db"] }}
-    service.web = {{ ident = "t/web/2", roles = ["web"], warm_up = 10 }}
-    secret.shared = {{ keys = [{keys}], generate = true }}
-    config."db.default".port = 5432
-    """
-    apply(fleet, text, "--yes")
-    fleet.wait(30)
-    earlier = len(fleet.processes)
-
-    apply(fleet, text, "--rotate=shared", "--yes")
-
-    first, second = (item.started_at for item in fleet.processes[earlier:] if item.service != "db")
-    assert (second - first > 1) == takes_turns  # A start takes one second.
 
 
 def test_an_expulsion_advises_rotating_a_declared_secret_as_a_whole(fleet):

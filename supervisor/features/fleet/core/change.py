@@ -48,6 +48,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_move: Whether the service enters the group from another one.
         may_return: Whether the base is known to work.
         is_ahead: Whether an unfinished earlier change had already moved the group from its base.
+        is_hurried: Whether each member has only a short trial, because the others are failing.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.
         approval: In a locked ring, the operator's signature for the step's rollouts.
@@ -64,6 +65,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_move: bool = False
     may_return: bool = True
     is_ahead: bool = False
+    is_hurried: bool = False
     newest_version: int = 0
     approval: Approval | None = None
 

@@ -36,8 +36,8 @@ from supervisor.features.fleet.data import checkpoints
 from supervisor.features.fleet.data.observer import get_kind
 from supervisor.features.fleet.data.obstacles import format_restore_command
 from supervisor.features.fleet.data.ring_view import RingView
+from supervisor.features.fleet.data.saved_secrets import read_saved_secrets
 from supervisor.features.fleet.data.worker import Activity, run_task
-from supervisor.features.fleet.secrets.saved_values import read_saved_secrets
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import (

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+from supervisor.model.secrets.versions import split_name
+
 GROUP = "web.default"
 
 
@@ -41,6 +43,8 @@ def set_password(host, value, *options):
 
 
 def list_readers(host):
-    """Return the names of the hosts that can decrypt the group's only secret."""
-    (row,) = host.send_command("config secret-readers", group=GROUP)["rows"]
+    """Return the names of the hosts that can decrypt the group's only secret, as last stored."""
+    rows = host.send_command("config secret-readers", group=GROUP)["rows"]
+    assert len({split_name(row["key"])[0] for row in rows}) == 1
+    row = max(rows, key=lambda row: split_name(row["key"]))
     return [name.split()[0] for name in row["hosts"]]

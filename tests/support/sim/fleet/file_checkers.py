@@ -18,11 +18,11 @@ from supervisor.features.fleet.core.declaration import parse_spec
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
-from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.file_generator import SERVICES, WORKER, FleetFile, ServiceFile
 from tests.support.sim.fleet.fleet import Fleet
+from tests.support.sim.fleet.fleet_files import find_secret
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.service import Process
 
@@ -67,7 +67,7 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
     yield from compare_keys(fleet, file.origin_keys)
     yield from _compare_proxy(fleet, file)
     for host in fleet.hosts:
-        webhook = sealed.get_stored_secret(host.internals.records, SECRETS_GROUP, URL_SECRET_NAME)
+        webhook = find_secret(host, SECRETS_GROUP, URL_SECRET_NAME)
         if (webhook is not None) != file.has_alerts:
             yield f"{host} has the webhook {webhook}"
         if (depot_url := host.internals.depots.configured_url or "") != file.depot_url:
@@ -202,7 +202,7 @@ def _compare_access(fleet: Fleet, file: FleetFile, service: ServiceFile) -> Iter
     if not service.has_leader and observer.leases.leader(group) is not None:
         yield f"{group} has a leader"
     if service.has_secret:
-        secret = sealed.get_stored_secret(observer.records, service.group, "password")
+        secret = find_secret(fleet.hosts[0], service.group, "password")
         if secret is None or {reader.hex() for reader in secret.get_reader_ids()} != wanted:
             yield f"the secret of {group} has other readers than {sorted(hosts)}"
 

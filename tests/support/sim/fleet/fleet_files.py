@@ -8,6 +8,8 @@ from unittest.mock import patch
 import pytest
 
 import stead
+from supervisor.api.commands.configuration.config_secret import name_secret_in_use
+from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -84,3 +86,15 @@ def read_stored_config(fleet, group):
     """Return a group's configuration without its package's defaults."""
     facts = fleet.hosts[0].send_command("fleet inspect")["groups"][group]
     return tomllib.loads(facts["config"])
+
+
+def find_secret(host, group, key):
+    """Return the version of a secret that the fleet declares, or None if that is not stored."""
+    name = name_secret_in_use(host.internals, group, key)
+    return sealed.get_stored_secret(host.internals.records, group, name)
+
+
+def read_declared_secret(host, group, key):
+    internals = host.internals
+    name = name_secret_in_use(internals, group, key)
+    return sealed.read(internals.records, internals.ring.identity.key, f"{group}/{name}")

@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from hart.config.secret_reference import RING, references
 from steadlib.errors import SteadError
+from supervisor.api.commands.configuration.config_secret import name_secret_in_use
 from supervisor.api.host import Host
 from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.secrets.facts import find_stored_name
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.versions import split_name
 
@@ -30,11 +30,11 @@ def read_saved_secrets(
     }
     stored_names = {}  # By the name in the backup.
     for name in sealed.list_secret_names(host.records, group):
-        key, location = split_name(name)[0], f"{group}:{split_name(name)[0]}"
+        key, _ = split_name(name)
+        location = f"{group}:{key}"
         if location in declaration.secret_names or location in declaration.secret_versions:
             is_used = split_name(used_names.get(key, ""))[0] == key
-            declared = find_stored_name(host, declaration, group, key)
-            stored_names[key] = used_names[key] if is_used else declared
+            stored_names[key] = used_names[key] if is_used else name_secret_in_use(host, group, key)
         else:
             stored_names[name] = name
     values = {}
