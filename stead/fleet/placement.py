@@ -25,6 +25,7 @@ from stead.fleet.alerts import find_withdrawn_webhook
 from stead.fleet.configuration import build_scopes
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.postgresql_versions import find_upgrade
+from stead.fleet.present_secrets import declare_versions
 from stead.fleet.protection import choose_protection
 from stead.fleet.reboot_keys import list_reboot_settings
 from stead.fleet.records import NO_RECORDS, Records
@@ -152,6 +153,7 @@ def build_declaration(
         implied_secrets=fleet.implied_secrets,
         config_scopes=build_scopes(fleet, state),
         secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
+        secret_versions=declare_versions(fleet, state),
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
