@@ -13,6 +13,8 @@ state in the group's rollout document, so a change needs no controller.
   returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
 - The step of a group that was not working is not cancelled, and never returns either.
 - Whatever the edit removes is retained until all steps are done.
+- A change can have later *rounds*, as when a server drops a password that its clients have left.
+  Each round is a change of its own, which begins once the previous one is done.
 
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
 is the result of its last finished rollout. A *move* is what the group's hosts must do next for a
@@ -46,6 +48,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_move: Whether the service enters the group from another one.
         may_return: Whether the base is known to work.
         is_ahead: Whether an unfinished earlier change had already moved the group from its base.
+        is_hurried: Whether each member has only a short trial, because the others are failing.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.
         approval: In a locked ring, the operator's signature for the step's rollouts.
@@ -62,6 +65,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_move: bool = False
     may_return: bool = True
     is_ahead: bool = False
+    is_hurried: bool = False
     newest_version: int = 0
     approval: Approval | None = None
 
@@ -97,6 +101,22 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
     steps: tuple[GroupStep, ...] = ()
     retained_services: dict[str, RetainedService] = {}
     retained_keys: tuple[str, ...] = ()  # The texts of the origin keys that the edit removes.
+    later_rounds: tuple[tuple[GroupStep, ...], ...] = ()
+
+    def list_all_steps(self) -> list[GroupStep]:
+        """Return the steps of all rounds."""
+        return [step for steps in (self.steps, *self.later_rounds) for step in steps]
+
+    def list_rounds(self) -> list[Change]:
+        """Return this change, and then each later round as a change, which removes nothing."""
+        if not self.later_rounds:
+            return [self]
+        steps, remaining = self.later_rounds[0], self.later_rounds[1:]
+        second = Change(id=steps[0].id, revision=self.revision, steps=steps, later_rounds=remaining)
+        return [self, *second.list_rounds()]
+
+    def has_later_step(self, group: str) -> bool:
+        return any(step.group == group for steps in self.later_rounds for step in steps)
 
     def list_removals(self) -> list[str]:
         """Return the names under which the retained services and keys are reported."""
@@ -168,9 +188,17 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     step: GroupStep
     state: StepState
     reason: str = ""
+    is_cancelled: bool = False  # Whether it was stopped because another step had failed.
     has_hosts: bool = True
     has_left_base: bool = False  # Whether a change has moved the group's good state from the base.
     is_rolling_back: bool = False  # Whether its rollout has failed, but is still running.
+
+    @property
+    def has_failed_by_itself(self) -> bool:
+        """Whether the step has failed, and was not only cancelled or undone with the others."""
+        is_undone = self.state in (StepState.RETURNING, StepState.RETURNED)
+        has_failed = self.state is StepState.FAILED or (is_undone and bool(self.reason))
+        return has_failed and not self.is_cancelled
 
     @property
     def is_passed(self) -> bool:
@@ -247,17 +275,14 @@ class ChangeProgress(Struct, frozen=True):
             for name, successor in self._list_successions()
         ]
 
+    def find_culprit(self) -> StepProgress | None:
+        """Return the first step that has failed by itself, if one is known."""
+        return next((progress for progress in self.steps if progress.has_failed_by_itself), None)
+
     def describe_failure(self) -> str:
-        """Return the cause of the failure, preferring a step that failed by itself."""
-        failed = [
-            progress
-            for progress in self.steps
-            if progress.reason and progress.state is not StepState.STAYS
-        ]
-        # A cancelled step's reason quotes that of the step that failed, and is therefore longer.
-        # The shortest reason is thus an original failure.
-        culprit = min(failed, key=lambda progress: len(progress.reason), default=None)
-        return f"{culprit.step.group} {culprit.reason}" if culprit else "another group has failed"
+        if (culprit := self.find_culprit()) is None:
+            return "another group has failed"
+        return f"{culprit.step.group} {culprit.reason or 'has failed'}"
 
     def list_moves(self) -> dict[str, Move]:
         """Return what is due now, by group."""
