@@ -74,6 +74,24 @@ ALTER ROLE "{{@key}}" SET role = '{{role}}';
 ALTER ROLE "{{@key}}" SET stead.role = '{{role}}';
 {{/if}}
 {{/each}}
+-- A fleet's clients use the login ROLE_rotation while the password of ROLE changes. It gets the
+-- settings of that role, such as its search_path, which membership does not pass on.
+DO $$
+DECLARE
+  login record;
+BEGIN
+  FOR login IN SELECT interim.oid, interim.rolname, owner.oid AS owner_oid FROM pg_roles interim, pg_roles owner
+    WHERE interim.rolname = left(owner.rolname, 54) || '_rotation' AND 'stead.role=' || owner.rolname = ANY (interim.rolconfig)
+  LOOP
+    DELETE FROM pg_db_role_setting WHERE setrole = login.oid AND setdatabase <> 0;
+    INSERT INTO pg_db_role_setting
+      SELECT setdatabase, login.oid, setconfig FROM pg_db_role_setting WHERE setrole = login.owner_oid AND setdatabase <> 0;
+    UPDATE pg_db_role_setting SET setconfig = ARRAY(
+      SELECT item FROM unnest(setconfig) item WHERE item ~ '^(role|stead\.\w+)='
+      UNION ALL SELECT item FROM pg_roles, unnest(rolconfig) item WHERE oid = login.owner_oid AND item !~ '^stead\.\w+='
+    ) WHERE setrole = login.oid AND setdatabase = 0;
+  END LOOP;
+END $$;
 COMMIT;
 {{#each cfg.accounts}}
 {{#if (lookup this "database")}}

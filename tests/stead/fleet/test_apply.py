@@ -26,6 +26,7 @@ from tests.support.sim.fleet.fleet_files import (
     get_password,
     launch,
     plan,
+    read_declared_secret,
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import list_documents, lock, people
@@ -208,8 +209,7 @@ def test_a_token_stores_secrets_but_adds_no_reader(fleet, environ, monkeypatch):
     add_host(fleet)
     refuse(fleet, WITH_H3, 8, on=("--on", "h2"))
     apply(fleet, FILE.replace("[hosts]", "alerts = true\n[hosts]"), "--wait", "0")
-    host = fleet.hosts[0].internals
-    assert sealed.read(host.records, host.ring.identity.key, "stead.notifications/webhook") == url
+    assert read_declared_secret(fleet.hosts[0], "stead.notifications", "webhook") == url
 
 
 def test_a_stored_member_id_does_not_make_a_reader(fleet):

@@ -20,6 +20,7 @@ from tests.support.sim.fleet.fleet_files import (
     environ,
     get_password,
     plan,
+    read_declared_secret,
     refuse,
 )
 from tests.support.sim.fleet.instances import (
@@ -178,8 +179,8 @@ def test_instances_get_the_webhook_for_alerts(fleet, environ, monkeypatch):
     start(fleet)
     text = FILE.replace("[fleet]", "[fleet]\nalerts = true")
     apply(fleet, text, "--yes")
-    ring = await_in_service(launch(fleet, "web"), "web").internals.ring
-    assert sealed.read(ring.records, ring.identity.key, "stead.notifications/webhook") == url
+    instance = await_in_service(launch(fleet, "web"), "web")
+    assert read_declared_secret(instance, "stead.notifications", "webhook") == url
     assert tomllib.loads(run(fleet.hosts[0], "export", "--fleet"))["fleet"]["alerts"]
     apply(fleet, text, "--dry-run")
 

@@ -8,7 +8,6 @@ from stead.fleet.ring import Ring
 from steadlib.errors import DeniedError
 from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.fleet.converger import Converger
-from supervisor.features.fleet.messages import PublishFleet
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet import tls_ring
@@ -22,6 +21,7 @@ from tests.support.sim.fleet.fleet_files import (
     find_secret,
     fleet,
     get_password,
+    interrupt,
     launch,
     plan,
     refuse,
@@ -49,22 +49,6 @@ WEBHOOK = ("stead.notifications", "webhook")
 
 def read(host, location=f"{GROUP}/password"):
     return sealed.read(host.internals.records, host.internals.ring.identity.key, location)
-
-
-def interrupt(fleet, monkeypatch, text, *, is_published):
-    """Press Ctrl-C just before or just after the publication."""
-    send = Ring.send
-
-    def send_and_interrupt(ring, request, **options):
-        if not isinstance(request, PublishFleet) or request.dry_run:
-            return send(ring, request, **options)
-        if is_published:
-            send(ring, request, **options)
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setattr(Ring, "send", send_and_interrupt)
-        apply(fleet, text, "--yes", code=130)
 
 
 def test_a_move_is_finished_without_the_command(fleet, monkeypatch):

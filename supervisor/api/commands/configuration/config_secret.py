@@ -102,7 +102,7 @@ def find_rotation_command(host: Host, group: str, name: str) -> str:
 
 
 def name_secret_in_use(host: Host, group: str, key: str) -> str:
-    """Return the name of the present value of a key that the supervisor itself reads."""
+    """Return the name of the present value of a key, whose version a feature may choose."""
     names = (feature.find_secret_version(host, group, key) for feature in load_features())
     return next(filter(None, names), key)
 
@@ -439,15 +439,16 @@ async def change_readers(
             "secret-readers", f"cannot both add and remove {', '.join(format_readers(host, both))}"
         )
     by = format_author(host, request)
-    for name in request.keys_to_delete:
+    deleted = [name for key in request.keys_to_delete for name in _list_values(host, group, key)]
+    for name in deleted:
         require_removable(host, group, name)
     if request.rules is not None:
         require_valid_rules(host, group, request.rules)
     require_admission_kept(
-        host.ring, group, deleted_secrets=request.keys_to_delete, deletes_rules=request.rules == ""
+        host.ring, group, deleted_secrets=deleted, deletes_rules=request.rules == ""
     )
     with ExitStack() as published:
-        for name in dict.fromkeys(request.keys_to_delete):
+        for name in dict.fromkeys(deleted):
             await remove_secret(host, group, name, by)
             published.enter_context(reporting_published(f"secret {name} has been removed", say))
         rows, exposed = await _update_readers(host, group, add, remove, by)
@@ -463,6 +464,14 @@ async def change_readers(
         keys_to_rotate=exposed,
         rules=read_rules_text(host.records.get(rules_key(group))),
     )
+
+
+def _list_values(host: Host, group: str, key: str) -> list[str]:
+    """Return the names that a key stands for: all of its versions, if a feature manages them."""
+    if name_secret_in_use(host, group, key) == key:
+        return [key]
+    names = sealed.list_secret_names(host.records, group)
+    return [name for name in names if split_name(name)[0] == key] or [key]
 
 
 async def _update_readers(

@@ -16,14 +16,8 @@ from unittest.mock import patch
 import pytest
 
 import stead
-from stead.fleet.alerts import WEBHOOK_KEY
 from supervisor.cli import options
 from supervisor.cluster.rollout.core.document import Mode
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
-    URL_SECRET_NAME,
-)
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import CONVERGENCE_S, Rule, ViolationError
@@ -288,11 +282,6 @@ class FileScenario:
         self._pause(60.0)
         fleet.heal()
         fleet.wait(30.0)
-        is_declared = WEBHOOK_KEY in read_state(fleet.hosts[0]).declaration.secret_names
-        if other.has_alerts and not (old.has_alerts or new.has_alerts or is_declared):
-            # The lost revision has stored a webhook, which the manual tells the operator to delete.
-            forget = (f"--forget={name}" for name in (URL_SECRET_NAME, SIGNING_SECRET_NAME))
-            fleet.hosts[0].stead("config", "secret-readers", SECRETS_GROUP, *forget)
         return new
 
     def _recover(self, file: FleetFile) -> None:

@@ -8,7 +8,9 @@ from unittest.mock import patch
 import pytest
 
 import stead
+from stead.fleet.ring import Ring
 from supervisor.api.commands.configuration.config_secret import name_secret_in_use
+from supervisor.features.fleet.messages import PublishFleet
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
 from tests.support.sim.fleet.commands import run
@@ -61,6 +63,22 @@ def refuse(fleet, text, code, *arguments, **options):
         result = apply(fleet, text, *arguments, code=code, **options)
     assert list_documents(fleet.hosts[0]) == documents
     return result
+
+
+def interrupt(fleet, monkeypatch, text, *arguments, is_published):
+    """Press Ctrl-C just before or just after the publication."""
+    send = Ring.send
+
+    def send_and_interrupt(ring, request, **options):
+        if not isinstance(request, PublishFleet) or request.dry_run:
+            return send(ring, request, **options)
+        if is_published:
+            send(ring, request, **options)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Ring, "send", send_and_interrupt)
+        apply(fleet, text, "--yes", *arguments, code=130)
 
 
 def get_password(fleet):
