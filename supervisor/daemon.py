@@ -35,7 +35,7 @@ from steadlib.errors import SteadError
 from steadlib.files import make_dirs
 from steadlib.linux.account import can_switch_user
 from supervisor.api.commands import table
-from supervisor.api.feature_hooks import load_features
+from supervisor.api.feature_hooks import HOOKS
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
 from supervisor.api.successor import hand_over
@@ -107,9 +107,9 @@ async def supervise(settings: Settings) -> None:
         tasks.create_task(exit_watchdog.in_time(), name="exit watchdog")
         with exit_on_startup_error():
             host = make_host(open_resources(settings, holder, tasks))
-            listeners = [await feature.open_listener(host) for feature in load_features()]
-            parts = tuple(create_parts(host, filter(None, listeners)))
-            host.parts.extend(parts)
+            listeners = [await feature.open_listener(host) for feature in HOOKS]
+            host.parts.extend(create_parts(host, filter(None, listeners)))
+            parts = tuple(host.parts)
             control = ControlServer(
                 settings.control_socket,
                 lambda request, send_progress: table.dispatch_request(host, request, send_progress),
@@ -140,7 +140,7 @@ async def adopt_and_start_services(host: Host) -> None:
     host.leases.resume()
     processes = await host.holder.list()
     if not processes:
-        for feature in load_features():
+        for feature in HOOKS:
             feature.on_cold_start(host)
     await takeover.take_over(host, processes)
     host.tasks.create_task(forward_holder_events(host), name="holder")
@@ -343,10 +343,10 @@ def _add_ring_identity(attributes: Sys, ring: Ring) -> Sys:
 def make_host(resources: HostResources) -> Host:
     """Build each component from the resources and the components before it."""
     ring, journal = resources.ring, resources.journal
-    tunnels = (feature.create_tunnel(resources) for feature in load_features())
+    tunnels = (feature.create_tunnel(resources) for feature in HOOKS)
     tunnel = next(filter(None, tunnels), BaseTunnel(resources.records))
     sync = CensusSync(resources, tunnel)
-    firewalls = (feature.create_firewall(resources, sync) for feature in load_features())
+    firewalls = (feature.create_firewall(resources, sync) for feature in HOOKS)
     rollouts = ObservedRollouts(resources, sync.leases)
     proposer = Proposer(resources, sync, rollouts)
     lifecycle = create_lifecycle(resources, sync)
@@ -368,7 +368,7 @@ def make_host(resources: HostResources) -> Host:
             ring,
             journal,
             lambda request, send_progress: table.dispatch_request(host, request, send_progress),
-            table.REQUIRED_ROLES,
+            table.list_required_roles(),
             partial(find_service_group, resources),
         ),
     )
@@ -441,7 +441,7 @@ async def shut_down_on_request(
     reason = await host.stop_requests.get()
     host.journal.write("supervisor", "supervisor", f"stopping all services: {reason}")
     with manager.isolate_errors(host, "announcement", "shutdown"):
-        for feature in load_features():
+        for feature in HOOKS:
             feature.announce_exit(host, f"is stopping all services: {reason}")
     all_stopped = await manager.stop_all(host, reason, within_s=host.lifecycle.stop_timeout_s)
     if all_stopped:

@@ -20,12 +20,12 @@ if __name__ == "__main__":
     gc.disable()  # Collections would take a tenth of the time of the following imports.
 
 from steadlib.errors import SteadError
-from supervisor.api.feature_hooks import load_features
+from supervisor.assembly import assemble
 from supervisor.base import exit_watchdog
 from supervisor.daemon import EndError, supervise
 from supervisor.model.settings import parse
 
-load_features()  # Import the features while the garbage collector is still disabled.
+assemble()  # Import the features while the garbage collector is still disabled.
 
 
 def main() -> int:

@@ -15,11 +15,13 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
+from supervisor.assembly import assemble
 from tests.suites import SUITES, find_shard, find_suite
 from tests.support.network_isolation import Isolation, create_isolation
 from tests.support.temporary_files import TMPFS, is_tmpfs_usable
 
 pytest_plugins = ["pytester", "tests.support.skips"]
+assemble()  # Tests read the handlers while they are collected.
 
 # Examples have no deadline, because machines can be busy. They are derandomized, so that an old bug
 # cannot fail an unrelated change. `--hypothesis-profile=long` searches for such bugs.

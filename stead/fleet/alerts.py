@@ -13,7 +13,7 @@ from typing import Final
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.present_secrets import name_present_value
 from stead.fleet.ring import RingState
-from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 
 WEBHOOK_KEY: Final = f"{SECRETS_GROUP}:{URL_SECRET_NAME}"
 

@@ -27,8 +27,8 @@ from supervisor.cli.host.host_plan import AppliedConfig, CurrentHost, plan_confi
 from supervisor.features.fleet.core.comparison import Standing, is_same_config, without_keys
 from supervisor.features.fleet.core.declaration import ConfigScope
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupFacts
-from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.model.secrets.versions import split_name
+from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.disclosure import nest_value
 

@@ -66,12 +66,12 @@ from supervisor.features.fleet.planning_messages import (
     GroupDraft,
     GroupVerdict,
 )
-from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.groups.config import hash_text
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.versions import split_name
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 # The export names this file if the ring lacks the declared trust. No apply succeeds without it.

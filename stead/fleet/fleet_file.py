@@ -90,14 +90,10 @@ from supervisor.features.fleet.core.declaration import (
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.service_record import ServiceRecord
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
-    URL_SECRET_NAME,
-)
 from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version
+from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
 from supervisor.model.spec.spec import (
     SPEC_KEYS,
     ServiceGroup,

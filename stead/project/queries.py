@@ -16,7 +16,6 @@ from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
 from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
-from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject
 from supervisor.model.messages.config import ChangeSecretReaders
@@ -28,6 +27,7 @@ from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.model.verdict import is_serving
 
 PROXY_GROUP = f"{WEB_SERVER}.default"

@@ -1,16 +1,14 @@
-"""The points at which a feature attaches to the supervisor. feature_list.py lists the features."""
+"""The points at which a higher layer or a feature attaches to the supervisor (see assembly.py)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from functools import cache
-from typing import Literal
+from typing import Final, Literal
 
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.cluster.census_sync import CensusSync
-from supervisor.feature_list import import_from_features
 from supervisor.service.host import HostResources
 from supervisor.service.protection import BaseFirewall, BaseTunnel
 
@@ -63,6 +61,5 @@ class FeatureHooks:
         return ""
 
 
-@cache
-def load_features() -> tuple[FeatureHooks, ...]:
-    return tuple(module.Hooks() for module in import_from_features("hooks"))
+# The hooks of all layers and features, in the order in which their parts start.
+HOOKS: Final[list[FeatureHooks]] = []

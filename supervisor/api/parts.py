@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from supervisor.api import file_watch
 from supervisor.api.conflicts.settler import ConflictSettler
-from supervisor.api.feature_hooks import load_features
+from supervisor.api.feature_hooks import HOOKS
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.state_marker import mark_locked_state
 from supervisor.base.part import FunctionPart, HostPart
@@ -60,5 +60,5 @@ def create_parts(host: Host, listeners: Iterable[HostPart] = ()) -> Iterator[Hos
         sends_proof=settings.aws_identity,
         say=partial(host.journal.write, "secret"),
     )
-    for feature in load_features():
+    for feature in HOOKS:
         yield from feature.create_parts(host)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.linux import procfs
-from supervisor.api.feature_hooks import load_features
+from supervisor.api.feature_hooks import HOOKS
 from supervisor.base import clock
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.template_rendering.other_version import (
@@ -39,14 +39,14 @@ async def hand_over(host: Host) -> None:
     next_holder = await _wait_for_next_holder(host)
     if next_holder is None:
         return
-    for feature in load_features():
+    for feature in HOOKS:
         feature.announce_exit(host, "its supervisor is being upgraded; services keep running")
     host.ring.announce_pause()
     host.leases.renew_all()
     await asyncio.sleep(min(host.ring.propagation_s, ANNOUNCE_MAX_S))
     host.leases.pause(next_holder)
     _update_service_records(host)
-    for feature in load_features():
+    for feature in HOOKS:
         await feature.before_upgrade(host)
 
 

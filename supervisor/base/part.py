@@ -48,7 +48,9 @@ class HostParts:
         self._parts: list[HostPart] = []
 
     def extend(self, parts: Iterable[HostPart]) -> None:
-        self._parts.extend(parts)
+        """Add the parts one by one, so that the creation of each can look up the earlier ones."""
+        for part in parts:
+            self._parts.append(part)
 
     def __iter__(self) -> Iterator[HostPart]:
         return iter(self._parts)

@@ -24,6 +24,8 @@ from supervisor.model.messages.service_status import (
     ServiceRow,
 )
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.template_rendering.secret_values import redact_secrets
+from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.ring import lock_notices
 from supervisor.ring.conflict_notices import list_conflict_notices
 from supervisor.service.isolation.notices import list_isolation_notices
@@ -322,3 +324,10 @@ def build_run_row(run: Run) -> RunRow:
         signal=run.signal or None,
         interrupted=run.interrupted,
     )
+
+
+def redact_reason(service: Service, reason: str) -> str:
+    """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
+    if service.run.cfg is None:
+        return str(redact_secrets(reason, list_secret_texts(service.run)))
+    return service.secrets.redact(reason)

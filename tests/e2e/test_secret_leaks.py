@@ -26,7 +26,7 @@ import pytest
 from hart.root import Root
 from steadlib.errors import SteadError
 from steadlib.linux import procfs
-from supervisor.api.commands.table import HANDLERS
+from supervisor.api.commands.handlers import HANDLERS
 from supervisor.base.control.client import UnavailableError
 from tests.support import forked
 from tests.support.ports import free_port

@@ -31,7 +31,7 @@ from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
-from supervisor.api.commands.table import REQUIRED_ROLES
+from supervisor.api.commands.table import list_required_roles
 from supervisor.base.control import client
 from supervisor.base.control.messages import OperatorRole
 from supervisor.features.gateway.paths import list_routes
@@ -229,7 +229,7 @@ def read_commands(ring: Ring, role: OperatorRole, minimum_role: OperatorRole) ->
     """Yield the responses to every command with the given minimum role, per service and host."""
     succeeded, command_names = (
         set[str](),
-        [name for name, needed in REQUIRED_ROLES.items() if needed is minimum_role],
+        [name for name, needed in list_required_roles().items() if needed is minimum_role],
     )
     for command in command_names:
         for host, name in product(ring.hosts, SERVICES):
@@ -244,7 +244,7 @@ def read_commands(ring: Ring, role: OperatorRole, minimum_role: OperatorRole) ->
         {
             command_name
             for command_name in command_names
-            if REQUIRED_ROLES[command_name] is OperatorRole.VIEW
+            if list_required_roles()[command_name] is OperatorRole.VIEW
         }
         - succeeded
         - NOTHING_TO_READ

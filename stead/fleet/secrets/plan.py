@@ -43,10 +43,7 @@ from stead.fleet.secrets.values import ValuePlanner
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError
 from supervisor.features.fleet.secrets.rules import list_webhook_values
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    URL_SECRET_NAME,
-)
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 
 
 class SecretPlan(Struct, frozen=True, kw_only=True):

@@ -53,8 +53,8 @@ from supervisor.features.fleet.secrets.messages import (
     ExcludeReaders,
     StoreFleetSecret,
 )
-from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.model.messages.config import ChangeSecretReaders
+from supervisor.model.secrets.webhook import SECRETS_GROUP
 
 # A host changes readers within seconds. This allows for one takeover by another host.
 READERS_WAIT_S: Final = 30.0

@@ -17,12 +17,9 @@ from stead.fleet.secrets.actions import NewValue
 from steadlib.cli import questions
 from steadlib.errors import UsageError
 from steadlib.text import decode_secret_input
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    URL_SECRET_NAME,
-    validate_webhook_url,
-)
+from supervisor.features.notifications.message import validate_webhook_url
 from supervisor.model.secrets.stored_form import encode_secret
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 
 
 def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:

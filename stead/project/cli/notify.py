@@ -22,13 +22,8 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from supervisor.features.notifications.core.chat import PayloadFormat, with_format
-from supervisor.features.notifications.message import (
-    SECRET_VARIABLE,
-    SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
-    URL_SECRET_NAME,
-    validate_webhook_url,
-)
+from supervisor.features.notifications.message import SECRET_VARIABLE, validate_webhook_url
+from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
 
 
 @declare.command(

@@ -16,42 +16,41 @@ import pkgutil
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import ExitStack
 from importlib import import_module
-from typing import Any, Final
+from types import ModuleType
+from typing import Any
 
 from steadlib.errors import ErrorCode, NotFoundError, one_of
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands import name_suggestions
 from supervisor.api.commands.handlers import HANDLERS, Handler, find_handler
-from supervisor.api.feature_hooks import load_features
+from supervisor.api.feature_hooks import HOOKS
 from supervisor.api.host import Host
 from supervisor.api.permits import granting_permits
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.messages import OperatorRole
-from supervisor.feature_list import import_from_features
 from supervisor.model.lock.grants import LOCAL_TARGET
 from supervisor.model.lock.scopes import get_scope
 from supervisor.ring.lock.sessions import acting_as, build_signature_error
 
-HANDLER_PACKAGES: Final = ("commands", "conflicts", "lock")
+
+def import_handlers(package: ModuleType) -> None:
+    """Import a package's modules, whose `@handler` decorators fill HANDLERS."""
+    for module in pkgutil.walk_packages(getattr(package, "__path__", ()), f"{package.__name__}."):
+        import_module(module.name)
 
 
-def import_handlers() -> None:
-    """Import the modules whose `@handler` decorators fill HANDLERS."""
-    core = [import_module(f"supervisor.api.{name}") for name in HANDLER_PACKAGES]
-    for parent in (*core, *import_from_features("handlers")):
-        for module in pkgutil.walk_packages(getattr(parent, "__path__", ()), f"{parent.__name__}."):
-            import_module(module.name)
+def find_required_role(command: str) -> OperatorRole | None:
+    """Return the role that an operator needs for a command, if it declares one.
+
+    A command can have several handlers, such as the status of one group and of all groups. They all
+    require the same role.
+    """
+    variants = HANDLERS.get(command)
+    return variants[0].request_type.required_role if variants else None
 
 
-import_handlers()
-# The role that an operator needs for each command that declares one. A command name can have
-# several handlers, such as the status of one group and of all groups. They all require the same
-# role, so the first one represents them.
-REQUIRED_ROLES: Final = {
-    name: role
-    for name, variants in HANDLERS.items()
-    if (role := variants[0].request_type.required_role)
-}
+def list_required_roles() -> dict[str, OperatorRole]:
+    return {name: role for name in HANDLERS if (role := find_required_role(name))}
 
 
 async def dispatch_request(host: Host, fields: Mapping[str, object], say: ProgressCallback) -> Any:
@@ -82,10 +81,10 @@ async def run_command(
     handler: Handler, host: Host, fields: Mapping[str, object], say: ProgressCallback
 ) -> Any:
     name = str(fields.get("command"))
-    is_read_only = REQUIRED_ROLES.get(name) is OperatorRole.VIEW
+    is_read_only = find_required_role(name) is OperatorRole.VIEW
     try:
         with ExitStack() as recorders:
-            for feature in () if is_read_only else load_features():
+            for feature in () if is_read_only else HOOKS:
                 recorders.enter_context(feature.record_command(host, fields))
             async with granting_permits(host, say):
                 return await run_handler(handler, host, fields, say)

@@ -10,6 +10,7 @@ import click
 from hart.keys.cache import KeyCache
 from steadlib.cli.declare import Seconds
 from steadlib.errors import UsageError
+from supervisor.cli.host.role_options import check_role_options
 from supervisor.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
 from supervisor.feature_list import import_from_features
 from supervisor.gossip.presets import PRESETS
@@ -410,6 +411,7 @@ def build_run_settings(
         allowed_secrets=tuple(options["allowed_secrets"] or ()),
         dns_programs=tuple(options["dns_programs"] or ()),
     )
+    check_role_options(settings)
     for module in import_from_features("sup_options"):
         module.check_settings(settings, environ)
     return settings

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.features.certificates.core import documents, schedule
 from supervisor.features.certificates.restriction import is_served_elsewhere
@@ -13,9 +14,8 @@ from supervisor.features.certificates.status import (
     get_request,
     groups_with_certificates,
 )
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
-from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.service.host_interfaces import HostPort
 
 # The delay before reporting a problem that may be transient. It allows for several retries.

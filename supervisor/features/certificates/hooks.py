@@ -16,7 +16,7 @@ from supervisor.features.certificates.core.documents import (
 from supervisor.features.certificates.keeper import CertificateKeeper
 
 
-class Hooks(FeatureHooks):
+class CertificateHooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
         yield CertificateKeeper(host)
         yield CertificateWatch(host)

@@ -42,7 +42,7 @@ from supervisor.features.fleet.core.first_format import REJECTIONS_FACT, REJECTI
 from supervisor.features.fleet.core.reports import Report
 from supervisor.features.fleet.core.state import HostSystem
 from supervisor.features.fleet.core.statuses import REASON_MAX
-from supervisor.features.fleet.core.validation import SUBJECT, validate_role
+from supervisor.features.fleet.core.validation import SUBJECT
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.declared_services import DeclaredServices
 from supervisor.features.fleet.fleet_view import FleetView
@@ -54,6 +54,7 @@ from supervisor.features.fleet.service_driver import ServiceDriver
 from supervisor.features.fleet.service_observer import is_awaiting_step
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.role_names import validate_role
 from supervisor.model.spec.spec import ServiceGroup
 
 POLL_S: Final = 0.5  # The interval between passes while a service is converging.

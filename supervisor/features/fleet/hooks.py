@@ -8,11 +8,7 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
     FleetElectors    changes the hosts that elect each group's leader
     ChangeDriver     starts and undoes the rollouts for an edit of the file
     Publisher        holds the configurations that `stead apply` is about to publish
-    FleetSymptoms    reports lasting problems as incidents
     ReaderFollower   changes the hosts that can decrypt each secret
-    Checker          tests the requirements that only this host can test
-    DepotCheck       tests whether the depot has the running releases
-    VerdictReviewer  lets incidents and alerts follow the verdict
     Rebooter         reboots the host for patches during the file's window
 """
 
@@ -36,13 +32,9 @@ from supervisor.features.fleet.rebooter import Rebooter
 from supervisor.features.fleet.replacements import DeclaredReplacements
 from supervisor.features.fleet.secrets.facts import find_stored_name
 from supervisor.features.fleet.secrets.follower import ReaderFollower
-from supervisor.features.fleet.symptoms import FleetSymptoms
-from supervisor.features.fleet.verdict.checker import Checker
-from supervisor.features.fleet.verdict.depot_checks import DepotCheck
-from supervisor.features.fleet.verdict.reviewer import VerdictReviewer
 
 
-class Hooks(FeatureHooks):
+class FleetHooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
         converger = Converger(host)
         host.lifecycle.use_roles(converger)
@@ -59,11 +51,7 @@ class Hooks(FeatureHooks):
         yield FleetElectors(host)
         yield ChangeDriver(host, converger.memory)
         yield Publisher()
-        yield FleetSymptoms(host, converger)
         yield ReaderFollower(host)
-        yield Checker(host, converger)
-        yield DepotCheck()
-        yield VerdictReviewer(host)
         yield Rebooter(host, converger.memory)
 
     def find_rotation_command(self, host: Host, group: str, name: str) -> str:

@@ -28,7 +28,6 @@ from supervisor.features.fleet.core.declared_keys import (
     list_declared_keys,
     list_table_keys,
 )
-from supervisor.features.fleet.core.validation import validate_role
 from supervisor.features.fleet.fleet_view import FleetView, read_view
 from supervisor.features.fleet.planning_messages import (
     GroupFacts,
@@ -42,6 +41,7 @@ from supervisor.features.snapshots import role_key
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.jobs import all_jobs
+from supervisor.model.role_names import validate_role
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.admission.secret_permits import read_rules_text, rules_key
 

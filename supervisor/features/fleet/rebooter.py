@@ -14,6 +14,7 @@ from steadlib.limits import KIB
 from steadlib.linux.reboots import READ_INHIBITORS, blocks_shutdown, is_reboot_due
 from steadlib.listing import summarize_names
 from supervisor.api.host import Host
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch, sleep_until_tick
 from supervisor.cluster.departure.driver import Departure
@@ -27,12 +28,11 @@ from supervisor.features.fleet.core.reboots import RebootReport, Surroundings
 from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.memory import MemoryFile
-from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
-from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 from supervisor.model.timeline.core.entry import EntryKind
 from supervisor.service.instance import Service
 from supervisor.service.jobs.running import find_client_job

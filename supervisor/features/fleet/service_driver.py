@@ -46,7 +46,6 @@ from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.installation import Installation
 from supervisor.features.fleet.memory import MemoryFile
 from supervisor.features.fleet.withdrawal import Withdrawal
-from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.ring.permits import lacks_permit
 from supervisor.service.instance import Service
@@ -57,6 +56,7 @@ from supervisor.service.jobs.running import (
     list_running_jobs,
 )
 from supervisor.service.manager import reconcile_all
+from supervisor.service.status import redact_reason
 
 LOST_ROLE_REASON: Final = "the service is leaving this host"
 

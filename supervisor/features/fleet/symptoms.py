@@ -15,17 +15,19 @@ from typing import Final
 from hart.metafiles import port_number
 from steadlib.errors import InputError
 from supervisor.api.host import Host
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.features.fleet.converger import Converger
 from supervisor.features.fleet.core.document import read_document
 from supervisor.features.fleet.core.state import Convergence
 from supervisor.features.fleet.data.keeper import DataKeeper
-from supervisor.features.symptoms.core.incidents import HOST_PROBLEM_DELAY_S, IncidentKind, Symptom
+from supervisor.features.symptoms.core.incidents import HOST_PROBLEM_DELAY_S
 from supervisor.features.symptoms.port_watch import PortWatch, WebPort
-from supervisor.features.symptoms.symptom_watch import SymptomSource, build_join_symptom
+from supervisor.features.symptoms.symptom_watch import build_join_symptom
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.symptom import IncidentKind, Symptom
 
 PEERS_MAX: Final = 2
 

@@ -13,10 +13,11 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, detect_symptoms
+from supervisor.features.symptoms.core.incidents import detect_symptoms
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
+from supervisor.model.symptom import IncidentKind, Symptom
 
 LABELS: Final = {  # Ordered from most to least severe.
     IncidentKind.GROUP_DOWN: "no member is serving",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from supervisor.features.incidents.messages import ListIncidents
-from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.features.web_base.context import PAGE_SIZE, PageContext
+from supervisor.model.symptom import IncidentKind
 
 SILENCE_DURATIONS: Final = {
     "1 hour": 3600,

@@ -7,10 +7,10 @@ from supervisor.api.commands.configuration.config_secret import name_secret_in_u
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
-from supervisor.features.notifications.message import SECRETS_GROUP
 from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.features.notifications.targets import create_sender
+from supervisor.model.secrets.webhook import SECRETS_GROUP
 
 
 class Hooks(FeatureHooks):

@@ -27,10 +27,6 @@ from supervisor.features.notifications.core.chat import detect_format, escape
 from supervisor.features.notifications.core.events import Event, EventKind
 
 SECRET_VARIABLE: Final = "STEAD_WEBHOOK_SECRET"  # noqa: S105  the name of the variable
-# The ring stores a webhook's URL and signing secret as two secrets of a reserved service group.
-SECRETS_GROUP = "stead.notifications"
-URL_SECRET_NAME = "webhook"  # noqa: S105
-SIGNING_SECRET_NAME = "signing_secret"  # noqa: S105
 # This prefix marks a secret as base64-encoded.
 BASE64_SECRET_PREFIX: Final = "whsec_"  # noqa: S105
 VALID_KEY_LENGTHS: Final = range(24, 65)  # The key lengths that Standard Webhooks allows.

@@ -17,15 +17,11 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout.observed import ObservedRollouts
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
-    URL_SECRET_NAME,
-    validate_webhook_url,
-)
+from supervisor.features.notifications.message import validate_webhook_url
 from supervisor.features.notifications.notifier import Notifier
 from supervisor.features.notifications.webhook import Webhook, send_each
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
 from supervisor.ring.permit_secret import has_rules
 
 if TYPE_CHECKING:

@@ -23,10 +23,10 @@ from supervisor.features.projects.copies import (
 from supervisor.features.projects.project_checks import StoredProject
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

@@ -33,8 +33,8 @@ from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOP
 from supervisor.features.projects.data_marks import iter_marks, suggest_remedies
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import is_service_healthy
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom, is_broken
-from supervisor.features.symptoms.waits import describe_service_wait, redact_reason
+from supervisor.features.symptoms.core.incidents import is_broken
+from supervisor.features.symptoms.waits import describe_service_wait
 from supervisor.gossip.messages import MemberHealth
 from supervisor.holder import sock_diag
 from supervisor.model.backups.backup_state import STATE_FILE, BackupState
@@ -45,9 +45,10 @@ from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level, is_serving
 from supervisor.service.isolation.notices import list_isolation_gaps
-from supervisor.service.status import build_service_row, list_problems
+from supervisor.service.status import build_service_row, list_problems, redact_reason
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort

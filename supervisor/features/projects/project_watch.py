@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.features.doctor.capabilities.probes import find_firewall
 from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.project_checks import StoredProject, check_projects, load_projects
 from supervisor.features.projects.record import Record
-from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.features.symptoms.port_watch import PortWatch, WebPort
-from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.symptom import Symptom
 from supervisor.service.host_interfaces import HostPort
 
 if TYPE_CHECKING:

@@ -30,6 +30,7 @@ from steadlib.errors import (
 )
 from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.features.snapshots import role_key, transfer
@@ -51,13 +52,12 @@ from supervisor.features.snapshots.rules import (
     must_await_store,
     plan_restore,
 )
-from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
-from supervisor.features.symptoms.symptom_watch import SymptomSource
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 from supervisor.ring.keyfiles import read_key_document
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.features.symptoms.core import host_problems
 from supervisor.features.symptoms.core.host_problems import OOM_PERIOD_S, HostProblems
-from supervisor.features.symptoms.core.incidents import IncidentKind
+from supervisor.model.symptom import IncidentKind
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 
 if TYPE_CHECKING:

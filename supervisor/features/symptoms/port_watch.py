@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.core.service_problems import PORT_TOPIC
 from supervisor.gossip.membership.members import RingMember
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.service import site_probe
 
 REPORT_AFTER_S: Final = 30.0  # Two checks, and longer than the ring needs to notice a lost host.

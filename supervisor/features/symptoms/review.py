@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from supervisor.base.part import HostPart
-from supervisor.features.symptoms.core.incidents import Symptom
+from supervisor.model.symptom import Symptom
 
 
 class SymptomReviewer(HostPart):

@@ -23,8 +23,6 @@ from supervisor.cluster.rollout.core.status import (
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.features.symptoms.core import findings, host_problems
 from supervisor.features.symptoms.core.incidents import (
-    IncidentKind,
-    Symptom,
     build_halted_rollout_symptom,
     build_host_symptom,
     build_lost_host_symptom,
@@ -42,6 +40,7 @@ from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level
 from supervisor.ring.reach import describe_low_reachability
 

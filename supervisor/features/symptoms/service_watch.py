@@ -15,9 +15,9 @@ from msgspec import Struct, field
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.features.symptoms.core import service_problems
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.core.service_problems import CRASHES_TOPIC, RESPONSES_TOPIC
 from supervisor.model.groups.census import GroupMember, ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.traffic.dependencies import Dependencies
 from supervisor.model.traffic.outage import OutageDetector
 from supervisor.model.traffic.responses import Responses

@@ -13,19 +13,16 @@ from msgspec.structs import replace
 
 from steadlib.limits import HOST_WATCH_S
 from supervisor.api.host import Host
+from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.features.symptoms.core import findings
-from supervisor.features.symptoms.core.incidents import (
-    RING_GROUP,
-    UNHEALTHY_DELAY_S,
-    IncidentKind,
-    Symptom,
-)
+from supervisor.features.symptoms.core.incidents import UNHEALTHY_DELAY_S
 from supervisor.features.symptoms.service_watch import ServiceWatch
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.storage.announced_services import read_announced_services
+from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 from supervisor.model.template_rendering.secret_values import redact_secrets
 from supervisor.model.template_rendering.secrets import list_secret_texts
 from supervisor.ring import lock_notices
@@ -37,14 +34,6 @@ if TYPE_CHECKING:
 
 
 SYNC_TIMEOUT_S: Final = 60.0  # The maximum wait for the ring's state before the first check.
-
-
-class SymptomSource(HostPart):
-    """A part through which another feature reports its failures."""
-
-    async def list_symptoms(self) -> Iterable[Symptom]:
-        """Return the current symptoms. `SymptomWatch` calls this periodically."""
-        raise NotImplementedError
 
 
 class SymptomWatch(HostPart):

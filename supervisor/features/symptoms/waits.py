@@ -13,17 +13,11 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from supervisor.base import clock
-from supervisor.features.symptoms.core.incidents import (
-    RING_GROUP,
-    WAIT_DEADLINE_S,
-    IncidentKind,
-    Symptom,
-)
+from supervisor.features.symptoms.core.incidents import WAIT_DEADLINE_S
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.lifecycle.events import ServiceState
-from supervisor.model.template_rendering.secret_values import redact_secrets
-from supervisor.model.template_rendering.secrets import list_secret_texts
-from supervisor.service.status import describe_status
+from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
+from supervisor.service.status import describe_status, redact_reason
 
 if TYPE_CHECKING:
     from supervisor.model.cloud import InstanceLifecycle
@@ -55,13 +49,6 @@ def describe_service_wait(service: Service) -> str:
     if machine.state is not ServiceState.READY:
         return ""  # Starting, draining and stopping have their own timeouts.
     return service.registration.wait_reason or service.configuration.degraded_reason
-
-
-def redact_reason(service: Service, reason: str) -> str:
-    """Redact a reason. Before the first rendering, it cannot quote any output of the service."""
-    if service.run.cfg is None:
-        return str(redact_secrets(reason, list_secret_texts(service.run)))
-    return service.secrets.redact(reason)
 
 
 class WaitWatch:

@@ -134,7 +134,7 @@ class FakeHost:
             cast(Ring, self.ring),
             self.journal,
             lambda request, say: table.dispatch_request(self.host, request, say),
-            table.REQUIRED_ROLES,
+            table.list_required_roles(),
         )
         self.parts = HostParts()
         self.parts.extend(

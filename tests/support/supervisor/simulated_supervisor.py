@@ -28,6 +28,7 @@ from supervisor import daemon
 from supervisor.api import file_watch
 from supervisor.api.host import Host
 from supervisor.api.parts import create_parts
+from supervisor.assembly import assemble
 from supervisor.base import clock
 from supervisor.base.part import FunctionPart, HostPart
 from supervisor.holder.client.connection import HolderClient
@@ -117,6 +118,7 @@ class SimulatedSupervisor(SimulatedHost):
             resources.random_source = Random(1)
             if self._depot is not None:
                 resources.depots = SimulatedDepots(resources.depots, self._depot)
+            assemble()
             host = daemon.make_host(resources)
             # Commands can read all parts, but only some run.
             host.parts.extend(create_parts(host))

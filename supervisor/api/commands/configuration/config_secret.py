@@ -33,7 +33,7 @@ from supervisor.api.commands.configuration.config_change import ConfigEdit
 from supervisor.api.commands.configuration.config_store import list_local_services
 from supervisor.api.commands.deploy_view import resolve_config_group
 from supervisor.api.commands.handlers import handler
-from supervisor.api.feature_hooks import SecretAction, load_features
+from supervisor.api.feature_hooks import HOOKS, SecretAction
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change, warn_about_unpermitted
 from supervisor.base import clock
@@ -92,18 +92,18 @@ def parse_secret_name(
 
 
 def check_with_features(host: Host, group: str, name: str, action: SecretAction) -> None:
-    for feature in load_features():
+    for feature in HOOKS:
         feature.check_secret_action(host, group, name, action)
 
 
 def find_rotation_command(host: Host, group: str, name: str) -> str:
-    commands = (feature.find_rotation_command(host, group, name) for feature in load_features())
+    commands = (feature.find_rotation_command(host, group, name) for feature in HOOKS)
     return next(filter(None, commands), "")
 
 
 def name_secret_in_use(host: Host, group: str, key: str) -> str:
     """Return the name of the present value of a key, whose version a feature may choose."""
-    names = (feature.find_secret_version(host, group, key) for feature in load_features())
+    names = (feature.find_secret_version(host, group, key) for feature in HOOKS)
     return next(filter(None, names), key)
 
 

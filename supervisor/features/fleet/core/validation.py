@@ -9,11 +9,12 @@ from steadlib.limits import LEASE_ELECTORS_MAX, SERVICES_MAX
 from steadlib.schedules import schedule
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.model.lifecycle.order import describe_cycle, find_dependency_cycle
+from supervisor.model.role_names import validate_role
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, validate_service_name
 from supervisor.model.spec.update_policy import validate_policy
 
 SUBJECT: Final = "the fleet's declaration"
-ROLE_NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
+
 USER_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}")
 MEMBER_ID: Final = re.compile(r"[0-9a-f]{32}")
 DEPOT_URL: Final = re.compile(r"https?://[^\s/@]+(/\S*)?")
@@ -37,13 +38,6 @@ def validate(declaration: Declaration) -> None:
         raise FormatError("the depot's CA certificate", "contains a private key")
     for group in (*declaration.config_versions, *declaration.config_scopes):
         ServiceGroup.parse(group)
-
-
-def validate_role(role: str) -> None:
-    if not ROLE_NAME.fullmatch(role):
-        raise FormatError(
-            f"role {role!r}", "is not a valid name", next="use up to 64 letters, digits, - and _"
-        )
 
 
 def _validate_hosts(declaration: Declaration) -> None:

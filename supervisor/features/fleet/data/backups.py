@@ -43,7 +43,6 @@ from supervisor.features.fleet.data.obstacles import format_restore_command
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.saved_secrets import read_saved_secrets
 from supervisor.features.fleet.data.worker import Activity, run_task
-from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
@@ -71,6 +70,7 @@ from supervisor.model.backups.tasks import (
     get_private_dir,
 )
 from supervisor.model.secrets import sealed
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup, Topology
 from supervisor.service.instance import Service
 

@@ -151,7 +151,7 @@ def observe_migrations(view: RingView) -> ChangeOutcome:
 @handler()
 async def accept_data(host: Host, request: AcceptData, _: ProgressCallback) -> str:
     keeper, name = host.parts[DataKeeper], validate_service_name(request.service)
-    if not (origin := keeper.projects.accept(name)):
+    if not (origin := keeper.undeclared.accept(name)):
         service = require_service(host, name)
         origin = keeper.find(keeper.find_name(service) or service.name).accept()
     author = format_author(host, request)

@@ -3,7 +3,7 @@
 The keeper follows every service of the fleet's declaration, also those of other hosts, and those
 whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
 follows the services that no file declares. service_data.py handles each of them, and
-project_data.py the services of projects.
+undeclared.py the remaining services.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from supervisor.features.fleet.core.data_reports import (
 )
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.features.fleet.core.document import pack, read_document
-from supervisor.features.fleet.data.project_data import ProjectData
 from supervisor.features.fleet.data.records import DataRecords
 from supervisor.features.fleet.data.ring_view import RingView
 from supervisor.features.fleet.data.service_data import ServiceData
+from supervisor.features.fleet.data.undeclared import UndeclaredData
 from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.replacements import undo_data_renames
 from supervisor.model.spec.spec import Topology
@@ -49,7 +49,7 @@ class DataKeeper(HostPart, DataGuard):
         self._host = host
         self._records = DataRecords(host)
         self._services: dict[str, ServiceData] = {}
-        self.projects = ProjectData(host)
+        self.undeclared = UndeclaredData()
         self._declaration = Declaration()
         self._retained_specs: dict[str, str] = {}
         self._facts: dict[str, bytes] = {}
@@ -97,7 +97,7 @@ class DataKeeper(HostPart, DataGuard):
         self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
     ) -> DataObstacle | None:
         if (name := self.find_name(service)) is None:
-            return self.projects.admit(service)
+            return self.undeclared.admit(service)
         return self.find(name).admit(prepared, config)
 
     def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:
@@ -107,13 +107,13 @@ class DataKeeper(HostPart, DataGuard):
 
     def before_stop(self, service: Service) -> None:
         if (name := self.find_name(service)) is None:
-            self.projects.before_stop(service)
+            self.undeclared.before_stop(service)
         else:
             self.find(name).passing_files.note_stop(service)
 
     def after_exit(self, service: Service) -> None:
         if (name := self.find_name(service)) is None:
-            self.projects.after_exit(service)
+            self.undeclared.after_exit(service)
         elif self.find(name).passing_files.has_cleaned_up(service):
             self._records.save(name, has_had_files=False)
 
@@ -187,12 +187,12 @@ class DataKeeper(HostPart, DataGuard):
             with self._error_boundary.guard(name):
                 due_at = min(due_at, self.find(name).step(self.read_view(name)))
             self._update_report(name, self.find(name).build_report(self.read_view(name)))
-        with self._error_boundary.guard("projects"):
+        with self._error_boundary.guard("undeclared services"):
             for service in list(host.services.values()):
                 if self.find_name(service) is None:
-                    due_at = min(due_at, self.projects.step(service))
+                    due_at = min(due_at, self.undeclared.step(service))
                 else:
-                    self.projects.forget(service)
+                    self.undeclared.forget(service)
         if facts != self._facts:
             host.ring.publish()
             host.sync.notify_services_soon()  # After a rename, this host reads its own reports.

@@ -29,13 +29,10 @@ from supervisor.features.fleet.core.document import Document
 from supervisor.features.fleet.core.state import FleetHost
 from supervisor.features.fleet.secrets import facts, rules
 from supervisor.features.fleet.secrets.rules import Departure, GroupReaders
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    URL_SECRET_NAME,
-)
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.model.secrets.versions import KEPT_VALUES, split_name
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permit_secret import has_rules
 

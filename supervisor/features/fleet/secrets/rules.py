@@ -19,8 +19,8 @@ from supervisor.features.fleet.core.backup_rules import get_reading_service
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.features.fleet.planning_messages import SecretFacts
-from supervisor.features.notifications.message import SIGNING_SECRET_NAME, URL_SECRET_NAME
 from supervisor.model.secrets.versions import split_name
+from supervisor.model.secrets.webhook import SIGNING_SECRET_NAME, URL_SECRET_NAME
 
 
 class Departure(Enum):

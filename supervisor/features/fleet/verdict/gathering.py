@@ -24,11 +24,11 @@ from supervisor.features.fleet.verdict.core.evidence import (
     SecretState,
 )
 from supervisor.features.fleet.verdict.report_fact import read_report
-from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.model.groups import secret_reports
 from supervisor.model.groups.census import Census
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, Topology
+from supervisor.model.symptom import Symptom
 
 
 def gather_evidence(

@@ -12,8 +12,8 @@ from supervisor.features.fleet.fleet_view import read_view
 from supervisor.features.fleet.verdict.core.alerts import Additions, find_additions
 from supervisor.features.fleet.verdict.core.judgement import judge
 from supervisor.features.fleet.verdict.gathering import gather_evidence
-from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.features.symptoms.review import SymptomReviewer
+from supervisor.model.symptom import Symptom
 
 # Alerts are updated every few seconds. A large ring reaches a new verdict less often.
 PAUSE_PER_HOST_S: Final = 0.03

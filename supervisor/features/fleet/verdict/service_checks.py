@@ -8,12 +8,11 @@ from typing import Final
 from supervisor.base import clock
 from supervisor.features.fleet.core.outcome import Finding, Kind
 from supervisor.features.symptoms.core.service_problems import describe_crashes
-from supervisor.features.symptoms.waits import redact_reason
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.verdict import PROCESS_FAILURES, is_serving, judge_main_process, label_state
 from supervisor.service.instance import Service
-from supervisor.service.status import build_service_row
+from supervisor.service.status import build_service_row, redact_reason
 
 # A worker in one of these states is being replaced, unless it has failed before.
 PASSING_STATES: Final = (ServiceState.STARTING, ServiceState.DRAINING, ServiceState.STOPPING)

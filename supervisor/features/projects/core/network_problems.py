@@ -9,10 +9,10 @@ from msgspec import Struct
 
 from supervisor.features.private_network.rules import LinkFault, describe_link
 from supervisor.features.projects.record import Record
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.exposure import Rejection
 from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level
 
 BROKEN_TUNNEL_TOPIC: Final = "broken tunnel"

@@ -15,7 +15,6 @@ from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_services
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.core.service_problems import (
     CRASHES_TOPIC,
     PORT_TOPIC,
@@ -25,6 +24,7 @@ from supervisor.features.symptoms.core.service_problems import (
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level
 
 RETURNED_TOPIC: Final = "returned host"

@@ -27,8 +27,8 @@ from steadlib.errors import InputError
 from steadlib.limits import FACT_REASON_MAX, RING_FACT_MAX
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import coerce_timestamp, one_line, shorten_line
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.model.groups.facts import parse_failure
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level
 
 FACT_NAME: Final = "findings"  # The name of the record that each host publishes.

@@ -23,9 +23,9 @@ from steadlib.limits import FACT_NAME_MAX, GIB, MIB, RING_FACT_MAX
 from steadlib.sizes import format_size
 from steadlib.wire import decode_map, encode
 from supervisor.base.text import one_line
-from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.facts import encode_failure, parse_failure
+from supervisor.model.symptom import IncidentKind
 
 FACT_NAME: Final = "troubles"  # The name of the record that each host publishes.
 MAX_ROWS: Final = 8  # The number of rows that fit in one gossip record.

@@ -14,9 +14,7 @@ A `Symptom` is a problem observed in one check. An `Incident` follows that sympt
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from enum import StrEnum
 from typing import Final
-from urllib.parse import quote
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,6 +26,7 @@ from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.job_runs import INTERRUPTED
+from supervisor.model.symptom import IncidentKind, Symptom, build_incident_key
 from supervisor.model.verdict import PROCESS_FAILURES, Level, ServiceVerdict, judge_member
 
 UNHEALTHY_DELAY_S: Final = 30.0
@@ -37,23 +36,8 @@ HOST_PROBLEM_DELAY_S: Final = 20.0  # Longer than the interval between a host's 
 # How long a wait for another party may last before it is reported. This allows for slow starts.
 WAIT_DEADLINE_S: Final = 600.0
 RECOVERY_S: Final = 120.0  # How long a symptom may outlast its cause.
-RING_GROUP: Final = "stead.ring"  # The group of incidents that concern no service.
 RECENT_S: Final = 86_400.0  # A change within this period is considered a possible cause.
 MAX_REASONS_LISTED: Final = 3  # The maximum number of distinct failure reasons listed for a group.
-
-
-class IncidentKind(StrEnum):
-    UNHEALTHY = "unhealthy"
-    GROUP_DOWN = "group down"
-    JOB_FAILED = "job failed"
-    CRASH_LOOP = "crash loop"
-    HOST_LOST = "host lost"
-    DISK_FULL = "disk full"
-    OUT_OF_MEMORY = "out of memory"
-    CLOCK = "clock changed"
-    CERTIFICATE = "certificate problem"
-    BACKUP = "backup problem"
-    DEGRADED = "degraded"
 
 
 # How long each kind of incident must be free of symptoms before it is resolved.
@@ -71,66 +55,6 @@ RESOLVE_AFTER_S: Final = {
     IncidentKind.GROUP_DOWN: 30.0,
     IncidentKind.CRASH_LOOP: BACKOFF_COOLDOWN_S,  # The service runs briefly between two crashes.
 }
-
-
-class Symptom(Struct, frozen=True, kw_only=True):
-    """A currently observed symptom of a failure.
-
-    Attributes:
-        host: The host name, or "" if a whole service group is affected.
-        topic: Distinguishes problems of the same kind in the same group, such as the certificates
-            of two domains.
-        failure: The cause of the failure and the time at which it began.
-        next_step: The command to suggest to the operator.
-        report_after_s: How long the symptom must last before it is reported.
-        down_groups: For a lost host, the groups that have no other reachable member.
-        may_be_partitioned: For a lost host, whether the observing host may be the one that is cut
-            off.
-    """
-
-    kind: IncidentKind
-    group: str
-    host: str = ""
-    # A prefix of the lost host's member ID, because its replacement may have the same host name.
-    member_id_prefix: str = ""
-    topic: str = ""
-    process: str = ""  # The name of a failed job that is an additional process of its service.
-    failure: ServiceFailure
-    next_step: str
-    report_after_s: float = 0.0
-    down_groups: tuple[str, ...] = ()
-    may_be_partitioned: bool = False
-    level: Level = Level.FAILED  # Only a failure becomes an incident.
-    # In a project, `link_causes` in verdict.py sets the remaining fields.
-    command: str = ""  # The command in `next_step`, without the advice.
-    alert_topic: str = ""  # This gives a cause an alert apart from the group's other problems.
-    cause_key: str = ""  # The key of the symptom that explains this one.
-    cause_wait_s: float = 0.0  # How long an alert waits for such a symptom to appear.
-
-    @property
-    def host_label(self) -> str:
-        """The value of `host` in notifications and JSON output."""
-        return f"{self.host} ({self.member_id_prefix})" if self.member_id_prefix else self.host
-
-    @property
-    def page_path(self) -> str:
-        """The path of the web page that shows the cause and the fix."""
-        host = f"/hosts/{quote(self.member_id_prefix or self.host, safe='')}"
-        if self.kind is IncidentKind.JOB_FAILED:
-            return f"{host}/services/{quote(self.group.partition('.')[0])}"
-        return f"/groups/{quote(self.group)}" if self.group else host
-
-    @property
-    def subject(self) -> str:
-        return f"{self.group}@{self.host_label}/{self.topic}".removesuffix("/")
-
-    @property
-    def key(self) -> str:
-        return f"{self.kind}: {self.subject}"
-
-
-def build_incident_key(kind: IncidentKind, group: str, host: str = "") -> str:
-    return f"{kind}: {group}@{host}"
 
 
 class Incident(Struct, frozen=True, kw_only=True):

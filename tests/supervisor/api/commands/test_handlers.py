@@ -9,12 +9,9 @@ import pytest
 from steadlib.limits import OPERATOR_TOKEN_MAX_S
 from steadlib.messages import from_plain
 from supervisor.api.commands.handlers import HANDLERS, find_handler
-from supervisor.api.commands.table import import_handlers
 from supervisor.model.messages.access import CreateOperatorToken
 from supervisor.model.messages.lease import GetElection, ListElections
 from supervisor.model.messages.service import ServiceResult
-
-import_handlers()
 
 
 @pytest.mark.parametrize("name", sorted(HANDLERS))

@@ -26,8 +26,9 @@ from supervisor.features.fleet.verdict.core.group_status import build_table
 from supervisor.features.fleet.verdict.core.judgement import judge
 from supervisor.features.fleet.verdict.core.problems import is_unmet, needs_attention
 from supervisor.features.fleet.verdict.core.requirements import Need, derive_requirements
-from supervisor.features.symptoms.core.incidents import IncidentKind, build_host_symptom
+from supervisor.features.symptoms.core.incidents import build_host_symptom
 from supervisor.model.groups.census import Census, ServiceFailure
+from supervisor.model.symptom import IncidentKind
 from tests.support.explanations import assert_mentions
 from tests.support.ring.records import member
 from tests.support.sim.fleet.declarations import declare_service

@@ -13,7 +13,7 @@ import pytest
 from hart.root import Root
 from supervisor.features.notifications import notifier
 from supervisor.features.symptoms.core import incidents
-from supervisor.features.symptoms.core.incidents import IncidentKind
+from supervisor.model.symptom import IncidentKind
 from tests.support import forked
 from tests.support.ports import free_port
 from tests.support.supervisor.real_supervisor import RealSupervisor, install_package, run_supervisor

@@ -9,15 +9,11 @@ import pytest
 from hart.root import Root
 from steadlib.errors import FormatError
 from supervisor.features.notifications.core.events import Event
-from supervisor.features.notifications.message import (
-    SECRETS_GROUP,
-    SIGNING_SECRET_NAME,
-    URL_SECRET_NAME,
-    validate_webhook_url,
-)
+from supervisor.features.notifications.message import validate_webhook_url
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.features.notifications.webhook import Webhook
 from supervisor.model.lifecycle.restart_backoff import RestartBackoff
+from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import fails
 from tests.support.supervisor.simulated_supervisor import simulated

@@ -29,7 +29,7 @@ from supervisor.features.notifications.message import (
     message_id,
 )
 from supervisor.features.notifications.webhook import CommandHook, Webhook, send_each
-from supervisor.features.symptoms.core.incidents import IncidentKind
+from supervisor.model.symptom import IncidentKind
 from tests.support.forward_proxy import forward_proxy
 from tests.support.supervisor.webhook_events import DETAIL, EVENTS, SECRET
 from tests.support.waiting import until_async

@@ -15,10 +15,10 @@ from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.projects import project_page
 from supervisor.features.projects.project_page import can_roll_back
 from supervisor.features.projects.record import Deployment, State
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.web_ui import session
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.ring.remote_commands import operators
 from tests.support.gateway.control_client import create_operator_token
 from tests.support.gateway.fake_host import become_ready

@@ -17,10 +17,10 @@ from supervisor.features.symptoms.core.host_problems import (
     describe_low_disk,
     describe_low_memory,
 )
-from supervisor.features.symptoms.core.incidents import IncidentKind
 from supervisor.features.symptoms.host_watch import HostWatch
 from supervisor.holder.client.connection import Exited
 from supervisor.model.groups.facts import encode_failure, parse_failure
+from supervisor.model.symptom import IncidentKind
 from tests.support.supervisor import simulated_holder
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated

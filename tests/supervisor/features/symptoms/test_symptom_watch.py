@@ -33,10 +33,10 @@ from supervisor.features.projects.project_checks import (
 )
 from supervisor.features.projects.record import Record
 from supervisor.features.symptoms.core import findings
-from supervisor.features.symptoms.core.incidents import IncidentKind, Symptom
 from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level
 from tests.support.certificates.fake_authority import (
     DAY,

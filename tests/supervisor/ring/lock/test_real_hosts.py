@@ -15,7 +15,7 @@ import pytest
 from hart.keys.cache import KeyCache, generate_ring_key
 from hart.root import Root
 from steadlib.errors import DeniedError, ErrorCode, SteadError
-from supervisor.api.commands.table import REQUIRED_ROLES
+from supervisor.api.commands.table import list_required_roles
 from supervisor.base.control.messages import OperatorRole
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.client import sign_request
@@ -162,7 +162,7 @@ def test_stolen_host_cannot_change_the_ring_or_read_secrets_of_other_hosts(tmp_p
         stolen.send_command(
             "config apply", group=GROUP, body=b'word = "evil"', replace=True, wait_s=0
         )
-        for command, role in REQUIRED_ROLES.items():
+        for command, role in list_required_roles().items():
             if role is OperatorRole.VIEW or command.split()[-1] in ("pause", "abort", "rollback"):
                 continue
             for bearer in ("", token["token"]):

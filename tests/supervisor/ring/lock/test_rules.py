@@ -146,7 +146,7 @@ def test_a_host_whose_list_is_damaged_stays_locked(users, tmp_path):
 def test_scopes_cover_only_existing_commands_that_are_not_read_only():
     commands = scopes.GROUP_SCOPES.keys() | scopes.RING_SCOPES.keys()
     assert commands <= HANDLERS.keys()
-    assert "view" not in map(table.REQUIRED_ROLES.get, commands)
+    assert "view" not in map(table.list_required_roles().get, commands)
 
 
 def test_a_projects_host_gets_signatures_only_for_the_running_operation():

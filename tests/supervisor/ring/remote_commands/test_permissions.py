@@ -6,7 +6,7 @@ import pytest
 
 from steadlib.errors import DeniedError
 from supervisor.api.commands.handlers import HANDLERS
-from supervisor.api.commands.table import REQUIRED_ROLES
+from supervisor.api.commands.table import list_required_roles
 from supervisor.base.control.messages import OperatorRole
 from supervisor.ring.remote_commands import permissions
 from supervisor.ring.remote_commands.operators import OperatorToken
@@ -19,7 +19,7 @@ def make_token(role: OperatorRole) -> OperatorToken:
 
 def test_commands_that_expose_host_secrets_are_local_only() -> None:
     """These commands handle keys or data that was encrypted for this host."""
-    local_only = HANDLERS.keys() - REQUIRED_ROLES.keys()
+    local_only = HANDLERS.keys() - list_required_roles().keys()
     assert local_only == {
         "remote",
         "backup",
@@ -60,7 +60,7 @@ def test_command_requires_its_role_or_a_higher_one(
     for role in OperatorRole:
         if role.includes(required_role):
             assert (
-                permissions.require_role(make_token(role), request_, REQUIRED_ROLES)
+                permissions.require_role(make_token(role), request_, list_required_roles())
                 is required_role
             )
         else:
@@ -71,7 +71,7 @@ def test_command_requires_its_role_or_a_higher_one(
                     f"{required_role}"
                 ),
             ):
-                permissions.require_role(make_token(role), request_, REQUIRED_ROLES)
+                permissions.require_role(make_token(role), request_, list_required_roles())
 
 
 @pytest.mark.parametrize("command", ["ring key use", "remote", "", "unknown", None])
@@ -80,5 +80,5 @@ def test_local_only_and_unknown_commands_are_refused_for_administrators(
 ) -> None:
     with raises_error("unknown_command"):
         permissions.require_role(
-            make_token(OperatorRole.ADMINISTER), {"command": command}, REQUIRED_ROLES
+            make_token(OperatorRole.ADMINISTER), {"command": command}, list_required_roles()
         )

@@ -15,9 +15,9 @@ from hart.toml import dumps
 from steadlib.errors import NotFoundError
 from supervisor.features.fleet.core.comparison import read_table
 from supervisor.features.fleet.core.declaration import parse_spec
-from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.file_generator import SERVICES, WORKER, FleetFile, ServiceFile

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from steadlib.errors import UnavailableError
 from supervisor import daemon
 from supervisor.api.host import Host
+from supervisor.assembly import assemble
 from supervisor.base.control.signed import send_signed
 from supervisor.base.exit_watchdog import get_first_exception
 from supervisor.model.settings import Settings
@@ -176,6 +177,7 @@ class FleetHost(SimulatedHost):
         loop.machine = self
         loop.set_exception_handler(self._report_loop_error)
         self.loops.append(loop)
+        assemble()
         loop.create_task(daemon.supervise(self.settings)).add_done_callback(self._handle_exit)
 
     def _report_loop_error(self, _: object, context: dict[str, Any]) -> None:

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from supervisor.features.fleet.verdict.core.judgement import Verdict
 from supervisor.features.fleet.verdict.core.observations import Observation, ProblemKind
-from supervisor.features.symptoms.core.incidents import RING_GROUP, IncidentKind, Symptom
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 
 REPORTED_KINDS: Final = (
     ProblemKind.NO_QUORUM,

@@ -12,8 +12,8 @@ from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import Finding
 from supervisor.features.fleet.core.state import FleetHost
-from supervisor.features.symptoms.core.incidents import Symptom
 from supervisor.model.groups.census import Census
+from supervisor.model.symptom import Symptom
 
 
 class CheckReport(Struct, frozen=True):

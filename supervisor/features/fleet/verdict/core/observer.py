@@ -25,13 +25,9 @@ from supervisor.features.fleet.verdict.core.observations import (
     ProblemKind,
 )
 from supervisor.features.fleet.verdict.core.requirements import Need
-from supervisor.features.symptoms.core.incidents import (
-    IncidentKind,
-    Symptom,
-    build_member_symptom,
-    is_broken,
-)
+from supervisor.features.symptoms.core.incidents import build_member_symptom, is_broken
 from supervisor.features.symptoms.core.service_problems import OUTAGE_TOPICS, PORT_TOPIC
+from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level, ServiceVerdict, judge_member
 
 # What a difference from the declaration means. Any other kind is drift.

@@ -37,13 +37,9 @@ from supervisor.features.notifications.core.incident_rules import (
     validate_silence,
 )
 from supervisor.features.notifications.message import describe_event
-from supervisor.features.symptoms.core.incidents import (
-    IncidentKind,
-    Symptom,
-    build_lost_host_symptom,
-    update_incidents,
-)
+from supervisor.features.symptoms.core.incidents import build_lost_host_symptom, update_incidents
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind, Symptom
 
 FAILURE = ServiceFailure(
     reason="HTTP 500", since=90, last_change="release me/web/2, before it me/web/1", changed_at=60

@@ -16,10 +16,11 @@ from supervisor.features.projects.checks import group_by_cause, judge_project
 from supervisor.features.projects.core.verdict import ProjectView, link_causes, list_checks
 from supervisor.features.projects.record import Deployment, Member, Record
 from supervisor.features.symptoms.core import findings
-from supervisor.features.symptoms.core.incidents import IncidentKind as Kind
-from supervisor.features.symptoms.core.incidents import Symptom, update_incidents
+from supervisor.features.symptoms.core.incidents import update_incidents
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import ServiceFailure
+from supervisor.model.symptom import IncidentKind as Kind
+from supervisor.model.symptom import Symptom
 from supervisor.model.verdict import Level
 
 START = 1e6  # The Unix time at which `list_alerts` starts polling.

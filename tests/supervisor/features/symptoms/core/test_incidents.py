@@ -13,16 +13,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from supervisor.features.symptoms.core.incidents import (
-    Incident,
-    IncidentKind,
-    detect_symptoms,
-    update_incidents,
-)
+from supervisor.features.symptoms.core.incidents import Incident, detect_symptoms, update_incidents
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.symptom import IncidentKind
 from tests.support.supervisor.incidents import (
     DRAINING,
     HEALTHY,

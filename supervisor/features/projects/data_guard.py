@@ -1,7 +1,7 @@
 """Keep a project's services from starting with an emptied data directory, as a fleet's are.
 
 `stead up` and `stead restore` place a project's data themselves, so of the rules in
-core/data_states.py only that for emptied data applies, on each host alone.
+supervisor/features/fleet/core/data_states.py only that for emptied data applies, on each host alone.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from supervisor.features.fleet.core.data_states import Situation, Verdict
 from supervisor.features.fleet.data.obstacles import describe_obstacle
 from supervisor.features.fleet.data.passing_files import PassingFiles
 from supervisor.features.fleet.data.service_data import FILES_POLL_S
+from supervisor.features.fleet.data.undeclared import UndeclaredData
 from supervisor.features.projects.data_marks import DataMark, find_mark, suggest_remedies
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.instance import Service
 
 
-class ProjectData:
+class ProjectData(UndeclaredData):
     """The guard of the services that no fleet file declares. It ignores those of no project."""
 
     def __init__(self, host: Host) -> None:

@@ -5,14 +5,13 @@ instances of a role share, with which a new one reads the role's secrets from th
 """
 
 import re
-from collections.abc import Mapping
 
 from steadlib.errors import UsageError
-from supervisor.features.fleet.core.validation import validate_role
+from supervisor.model.role_names import validate_role
 from supervisor.model.settings import Settings
 
 
-def check_settings(settings: Settings, environ: Mapping[str, str]) -> None:
+def check_role_options(settings: Settings) -> None:
     for role in settings.roles:
         validate_role(role)
     scheme = settings.ring_snapshot.partition(":")[0]

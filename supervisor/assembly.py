@@ -1,0 +1,27 @@
+"""Attach the higher layers and the optional features to the supervisor's core.
+
+The core never imports them. It finds their request handlers in `HANDLERS`, and calls their `HOOKS`.
+"""
+
+from functools import cache
+
+from supervisor.api import commands, conflicts, lock
+from supervisor.api.commands.table import import_handlers
+from supervisor.api.feature_hooks import HOOKS
+from supervisor.feature_list import import_from_features
+from supervisor.features.certificates import handlers as certificate_handlers
+from supervisor.features.certificates.hooks import CertificateHooks
+from supervisor.features.fleet import handlers as fleet_handlers
+from supervisor.features.fleet.hooks import FleetHooks
+from supervisor.features.fleet.verdict import handlers as health_handlers
+from supervisor.features.fleet.verdict.hooks import HealthHooks
+
+
+@cache
+def assemble() -> None:
+    """Register the handlers and the hooks. Call this before a supervisor starts."""
+    layers = (commands, conflicts, lock, fleet_handlers, certificate_handlers, health_handlers)
+    for package in (*layers, *import_from_features("handlers")):
+        import_handlers(package)
+    HOOKS.extend((FleetHooks(), CertificateHooks(), HealthHooks()))
+    HOOKS.extend(module.Hooks() for module in import_from_features("hooks"))
