@@ -8,13 +8,13 @@ from functools import cache
 from supervisor.api import commands, conflicts, lock
 from supervisor.api.commands.table import import_handlers
 from supervisor.api.feature_hooks import HOOKS
+from supervisor.certificates import handlers as certificate_handlers
+from supervisor.certificates.hooks import CertificateHooks
 from supervisor.feature_list import import_from_features
-from supervisor.features.certificates import handlers as certificate_handlers
-from supervisor.features.certificates.hooks import CertificateHooks
-from supervisor.features.fleet import handlers as fleet_handlers
-from supervisor.features.fleet.hooks import FleetHooks
-from supervisor.features.fleet.verdict import handlers as health_handlers
-from supervisor.features.fleet.verdict.hooks import HealthHooks
+from supervisor.fleet import handlers as fleet_handlers
+from supervisor.fleet.hooks import FleetHooks
+from supervisor.health import handlers as health_handlers
+from supervisor.health.hooks import HealthHooks
 
 
 @cache

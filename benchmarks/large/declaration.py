@@ -24,10 +24,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
 from benchmarks.ring_sim import create_settled_ring
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.core.document import NO_DOCUMENT, encode_document, pack, revise
-from supervisor.features.fleet.core.reports import REPORT_FACT, Report
-from supervisor.features.fleet.core.statuses import CONVERGED
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.fleet.core.document import NO_DOCUMENT, encode_document, pack, revise
+from supervisor.fleet.core.reports import REPORT_FACT, Report
+from supervisor.fleet.core.statuses import CONVERGED
 from supervisor.gossip.messages import Effect, RecordAccepted, SendDatagram, WriteFrame
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.sim.fleet.declarations import apply, declare_service

@@ -68,10 +68,10 @@ from steadlib.errors import (
 )
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import DesiredHost
-from supervisor.features.fleet.core.declaration import DeclaredBackups
-from supervisor.features.fleet.core.outcome import Kind, judge
-from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
+from supervisor.fleet.core.declaration import DeclaredBackups
+from supervisor.fleet.core.outcome import Kind, judge
+from supervisor.fleet.core.validation import validate
+from supervisor.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):

@@ -32,7 +32,7 @@ from stead.hosts.operations import ChooseAuthority
 from stead.hosts.site_settings import DEFAULT_AUTHORITY, NO_AUTHORITY
 from steadlib.errors import UnavailableError
 from steadlib.listing import summarize_names
-from supervisor.features.certificates.core.documents import (
+from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
     DNS_SECRET,
     INTERNAL_CA,
@@ -40,7 +40,7 @@ from supervisor.features.certificates.core.documents import (
     iter_restricted_names,
     secret_name,
 )
-from supervisor.features.certificates.messages import (
+from supervisor.certificates.messages import (
     CertificateList,
     ChangeCertificateHosts,
     ListCertificates,

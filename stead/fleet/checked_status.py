@@ -12,11 +12,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.cli.invocation import get_relay
-from supervisor.features.fleet.core.entrances import Entrances
-from supervisor.features.fleet.core.state import Problem, RequirementRow, RequirementState
-from supervisor.features.fleet.messages import FleetStatus
-from supervisor.features.fleet.verdict.core.observations import ProblemKind
-from supervisor.features.fleet.verdict.core.problems import UPGRADE_ADVICE, is_unmet
+from supervisor.fleet.core.entrances import Entrances
+from supervisor.fleet.core.state import Problem, RequirementRow, RequirementState
+from supervisor.fleet.messages import FleetStatus
+from supervisor.health.core.observations import ProblemKind
+from supervisor.health.core.problems import UPGRADE_ADVICE, is_unmet
 from supervisor.model.verdict import Level
 
 # A command that reaches a fleet through a cloud sets this to `CloudHosts.check_stack`.

@@ -23,9 +23,9 @@ from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError, ConflictError, FormatError, InputError, LimitError
 from steadlib.limits import SERVICES_MAX
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
-from supervisor.features.fleet.release_settings import ADDRESS_KEYS
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import GroupDraft, GroupVerdict
+from supervisor.fleet.release_settings import ADDRESS_KEYS
 from supervisor.model.spec.spec import BindingMode
 from supervisor.model.template_rendering.disclosure import parse_port
 

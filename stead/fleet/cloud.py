@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from stead.fleet.fleet_file import FleetFile
 from stead.hosts.ssh import Ssh
-from supervisor.features.fleet.core.state import Problem
+from supervisor.fleet.core.state import Problem
 
 
 class Instance(Struct, frozen=True, kw_only=True):

@@ -28,7 +28,7 @@ from stead.fleet.steps import Step
 from steadlib.files import translate_os_errors
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import FACT_NAME_MAX
-from supervisor.features.fleet.core.state import Checkout, FleetRevision
+from supervisor.fleet.core.state import Checkout, FleetRevision
 
 
 class Clone(Struct, frozen=True):

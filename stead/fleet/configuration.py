@@ -24,9 +24,9 @@ from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.ring import RingState
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import AppliedConfig, CurrentHost, plan_config_steps
-from supervisor.features.fleet.core.comparison import Standing, is_same_config, without_keys
-from supervisor.features.fleet.core.declaration import ConfigScope
-from supervisor.features.fleet.planning_messages import GroupDraft, GroupFacts
+from supervisor.fleet.core.comparison import Standing, is_same_config, without_keys
+from supervisor.fleet.core.declaration import ConfigScope
+from supervisor.fleet.planning_messages import GroupDraft, GroupFacts
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.model.spec.spec import ServiceGroup

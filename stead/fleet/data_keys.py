@@ -14,7 +14,7 @@ from stead.hosts.backups.backup_location import BackupPlace
 from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
-from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.fleet.core.declaration import DeclaredBackups
 from supervisor.model.spec.spec import validate_service_name
 
 BACKUP_KEYS: Final = ("backup-to", "backup-at")

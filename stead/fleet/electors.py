@@ -2,7 +2,7 @@
 
 The electors are the hosts that vote on a group's leader. This module only plans: the declaration
 records the choice, and the hosts then change the electorate (see
-supervisor/features/fleet/electors.py).
+supervisor/fleet/electors.py).
 
 - The electors are the listed hosts of a service's `electors` roles, once all of them are in the
   ring. If no such host is listed, they are an odd number of the instances of those AWS roles.
@@ -30,8 +30,8 @@ from stead.fleet.steps import Step
 from stead.fleet.third_voter import choose_third_voter, runs_on_two_instances
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
-from supervisor.features.fleet.core.electors import (
+from supervisor.fleet.core.declaration import Declaration, DeclaredElectors
+from supervisor.fleet.core.electors import (
     INSTANCE_ELECTORS,
     choose_reachable_instances,
     differs,

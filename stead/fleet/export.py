@@ -43,16 +43,16 @@ from stead.hosts.site_settings import NO_AUTHORITY
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields
+from supervisor.certificates.core.documents import INTERNAL_CA
+from supervisor.certificates.messages import ListCertificates
 from supervisor.cli.host.host_plan import (
     get_non_default_fields,
     get_path,
     list_possible_secrets,
     strip_secrets,
 )
-from supervisor.features.certificates.core.documents import INTERNAL_CA
-from supervisor.features.certificates.messages import ListCertificates
-from supervisor.features.fleet.core.comparison import Standing, without_keys
-from supervisor.features.fleet.core.declaration import (
+from supervisor.fleet.core.comparison import Standing, without_keys
+from supervisor.fleet.core.declaration import (
     ConfigScope,
     Declaration,
     DeclaredData,
@@ -61,8 +61,8 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredSite,
     Protection,
 )
-from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.planning_messages import (
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.planning_messages import (
     GroupDraft,
     GroupVerdict,
 )

@@ -81,15 +81,15 @@ from supervisor.cli.host.host_plan import (
     parse_group,
     parse_tables,
 )
-from supervisor.features.fleet.core.backup_rules import is_key_group
-from supervisor.features.fleet.core.declaration import (
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.core.declaration import (
     DeclaredBackups,
     DeclaredReboots,
     ServiceChoices,
 )
-from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.core.service_record import ServiceRecord
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.service_record import ServiceRecord
 from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version

@@ -42,12 +42,12 @@ from supervisor.cli.host.host_plan import (
     diff_fields,
     get_non_default_fields,
 )
-from supervisor.features.fleet.core.comparison import Standing, is_same_config
-from supervisor.features.fleet.core.declaration import Declaration, parse_spec
-from supervisor.features.fleet.core.outcome import Finding
-from supervisor.features.fleet.core.selection import GroupEdit, Selection, Treatment, select_groups
-from supervisor.features.fleet.messages import GroupRequest
-from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.fleet.core.comparison import Standing, is_same_config
+from supervisor.fleet.core.declaration import Declaration, parse_spec
+from supervisor.fleet.core.outcome import Finding
+from supervisor.fleet.core.selection import GroupEdit, Selection, Treatment, select_groups
+from supervisor.fleet.messages import GroupRequest
+from supervisor.fleet.planning_messages import GroupVerdict
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_table
 from supervisor.model.messages.config_view import KeyChange

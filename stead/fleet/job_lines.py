@@ -40,7 +40,7 @@ def check_host_jobs(
     if not changing:
         return
     # Import lazily, because most host files need none of the fleet's messages.
-    from supervisor.features.fleet.planning_messages import GroupFacts, InspectRing
+    from supervisor.fleet.planning_messages import GroupFacts, InspectRing
 
     groups = send(root, InspectRing()).groups
     lines = [

@@ -14,8 +14,8 @@ from stead.fleet.placement import name_hosts, place_services
 from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import GroupVerdict
 from supervisor.model.spec.publication import ANY_SOURCE, Publication
 
 

@@ -34,7 +34,7 @@ from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
-from supervisor.features.fleet.core.declaration import (
+from supervisor.fleet.core.declaration import (
     DEFAULTS_VERSION,
     Declaration,
     DeclaredData,
@@ -44,8 +44,8 @@ from supervisor.features.fleet.core.declaration import (
     DeclaredSite,
     is_same_package,
 )
-from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.outcome import Finding, list_findings, suggest_member
 from supervisor.model.groups.config import hash_text
 from supervisor.model.spec.spec import ServiceSpec
 

@@ -31,11 +31,11 @@ from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.overlaps import plan_overlaps
 from stead.fleet.secrets.plan import SecretPlan, plan_secrets
 from stead.fleet.steps import RISK_ACTION, Step, plan_risk
-from supervisor.features.certificates.messages import CertificateList
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.outcome import describe
-from supervisor.features.fleet.core.releases import is_bundled
-from supervisor.features.fleet.planning_messages import GroupVerdict
+from supervisor.certificates.messages import CertificateList
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.outcome import describe
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.planning_messages import GroupVerdict
 
 
 class PlanInputs(Struct, frozen=True, kw_only=True):

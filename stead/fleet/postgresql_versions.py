@@ -3,7 +3,7 @@
 - A plan that names no version keeps the one that its server has. A new server gets the latest
   version that its clients ask for, or else the default.
 - Only a later version in the plan's name upgrades a server. Its hosts then convert the data, by the
-  rules in supervisor/features/fleet/core/data_states.py.
+  rules in supervisor/fleet/core/data_states.py.
 - The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
   the servers that have that version, or that configure that job.
 """
@@ -29,7 +29,7 @@ from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.declaration import Declaration, DeclaredData
 
 CLASSIC_VERSION: Final = 15
 

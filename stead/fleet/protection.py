@@ -14,7 +14,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import RingState
 from stead.missing_lines import MissingLine
 from steadlib.errors import FormatError
-from supervisor.features.fleet.core.declaration import Protection
+from supervisor.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP
 
 

@@ -8,7 +8,7 @@ from steadlib.cli.duration import format_duration
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
-from supervisor.features.fleet.core.declaration import REBOOT_WINDOW_S, DeclaredReboots
+from supervisor.fleet.core.declaration import REBOOT_WINDOW_S, DeclaredReboots
 
 REBOOT_KEYS: Final = ("reboot-at", "reboot-window", "reboot-single-instances")
 NEVER: Final = "never"  # This lets an environment turn the inherited window off.

@@ -17,10 +17,10 @@ from msgspec import Struct
 
 from hart.ident import Ident
 from hart.keys.format import parse_key
-from supervisor.features.fleet.core.declaration import Build, Declaration
-from supervisor.features.fleet.core.service_record import ServiceRecord
-from supervisor.features.fleet.core.state import GroupStatus
-from supervisor.features.fleet.messages import FleetState
+from supervisor.fleet.core.declaration import Build, Declaration
+from supervisor.fleet.core.service_record import ServiceRecord
+from supervisor.fleet.core.state import GroupStatus
+from supervisor.fleet.messages import FleetState
 
 # These limits keep the records below a quarter of the declaration's size limit.
 EARLIER_PER_PACKAGE_MAX: Final = 20

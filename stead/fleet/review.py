@@ -25,10 +25,10 @@ from stead.fleet.ring import RingState
 from stead.fleet.start_order import find_distant_dependencies
 from stead.fleet.verdicts import find_invalid_groups
 from steadlib.errors import InputError, SteadError, UsageError
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.core.validation import validate
-from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.validation import validate
+from supervisor.fleet.planning_messages import GroupDraft, GroupVerdict
 
 if TYPE_CHECKING:
     from stead.fleet.packages.prediction import Prediction
@@ -76,7 +76,7 @@ def find_structural_errors(
 def _find_predicted_mistakes(
     fleet: FleetFile, state: RingState, setup: HostSetup
 ) -> list[SteadError]:
-    from supervisor.features.fleet.package_needs import read_needs  # Most commands need neither.
+    from supervisor.fleet.package_needs import read_needs  # Most commands need neither.
 
     declaration = placement.build_declaration(fleet, state, setup)
     predictions = _predict_releases(fleet, state)
@@ -130,7 +130,7 @@ def _list_unchanged_needs(fleet: FleetFile, state: RingState) -> dict[str, Packa
 
 def _predict_verdict(group: str, draft: GroupDraft, prediction: Prediction) -> GroupVerdict:
     """Check a draft as a host would, except for missing keys, which a host may have by itself."""
-    from supervisor.features.fleet.release_settings import reject_draft  # Few commands need it.
+    from supervisor.fleet.release_settings import reject_draft  # Few commands need it.
 
     release = prediction.settings
     try:

@@ -20,10 +20,10 @@ from steadlib.errors import ErrorCode, SteadError
 from steadlib.version_check import build_too_old_error
 from supervisor.base.control.messages import Request
 from supervisor.cli import options
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.document import UNVERSIONED_FORMAT
-from supervisor.features.fleet.messages import FleetHost, FleetState, GetFleet
-from supervisor.features.fleet.planning_messages import GroupFacts, InspectRing, RingFacts
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.document import UNVERSIONED_FORMAT
+from supervisor.fleet.messages import FleetHost, FleetState, GetFleet
+from supervisor.fleet.planning_messages import GroupFacts, InspectRing, RingFacts
 from supervisor.ring.remote_commands.client import URL_VARIABLE
 
 

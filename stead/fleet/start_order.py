@@ -13,7 +13,7 @@ from stead.fleet.placement import name_hosts, place_services
 from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration import Declaration
 
 
 def find_distant_dependencies(

@@ -17,9 +17,9 @@ from stead.fleet.ring import Ring, RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredService, parse_spec
-from supervisor.features.fleet.messages import AwaitFleet, PublishFleet
-from supervisor.features.fleet.secrets.messages import CopyFleetSecret
+from supervisor.fleet.core.declaration import Declaration, DeclaredService, parse_spec
+from supervisor.fleet.messages import AwaitFleet, PublishFleet
+from supervisor.fleet.secrets.messages import CopyFleetSecret
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.spec.spec import ServiceSpec
 

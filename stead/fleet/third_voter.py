@@ -16,8 +16,8 @@ from collections.abc import Set as AbstractSet
 
 from stead.fleet.placement import list_pinned
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.electors import INSTANCE_ELECTORS
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.electors import INSTANCE_ELECTORS
 
 
 def choose_third_voter(

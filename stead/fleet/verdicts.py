@@ -16,8 +16,8 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from steadlib.errors import ConfigError
 from steadlib.limits import GROUP_CONFIG_MAX
-from supervisor.features.fleet.messages import StageConfigs
-from supervisor.features.fleet.planning_messages import CheckGroups, GroupDraft, GroupVerdict
+from supervisor.fleet.messages import StageConfigs
+from supervisor.fleet.planning_messages import CheckGroups, GroupDraft, GroupVerdict
 
 BATCH_BYTES: Final = GROUP_CONFIG_MAX  # This leaves room for escapes and for the origin keys.
 

@@ -14,8 +14,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.certificates.core.documents import DOMAIN_PATTERN
-from supervisor.features.certificates.messages import CertificateRow
+from supervisor.certificates.core.documents import DOMAIN_PATTERN
+from supervisor.certificates.messages import CertificateRow
 
 # CAs whose certificates browsers reject.
 UNTRUSTED_AUTHORITIES: Final = ("internal", "letsencrypt-staging")

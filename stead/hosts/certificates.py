@@ -17,15 +17,15 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.limits import TRUST_MAX
 from supervisor.base.control.messages import Request
-from supervisor.features.certificates.cli.authority import create_internal_authority
-from supervisor.features.certificates.cli.sealing import build_sealed_fields
-from supervisor.features.certificates.core.documents import (
+from supervisor.certificates.cli.authority import create_internal_authority
+from supervisor.certificates.cli.sealing import build_sealed_fields
+from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
     AUTHORITIES,
     DNS_SECRET,
     INTERNAL_CA,
 )
-from supervisor.features.certificates.messages import (
+from supervisor.certificates.messages import (
     CertificateList,
     CertificateRow,
     ListCertificates,
@@ -33,7 +33,7 @@ from supervisor.features.certificates.messages import (
     RenewCertificates,
     SetAuthority,
 )
-from supervisor.features.certificates.validity import find_certificate, has_failed_order
+from supervisor.certificates.validity import find_certificate, has_failed_order
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.reverse_proxy import PROXY_GROUP
 

@@ -14,7 +14,7 @@ from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.hosts import Host, Hosts, Query
 from stead.project.tls_key_rules import list_certificate_names
-from supervisor.features.certificates.messages import ChangeCertificateHosts, ListCertificates
+from supervisor.certificates.messages import ChangeCertificateHosts, ListCertificates
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.messages import CheckProject

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from supervisor.base.domain_names import can_be_certified
-from supervisor.features.certificates.core.documents import DOMAIN_PATTERN, covers
-from supervisor.features.certificates.messages import CertificateUser
+from supervisor.certificates.core.documents import DOMAIN_PATTERN, covers
+from supervisor.certificates.messages import CertificateUser
 
 
 def list_certificate_names(domains: Collection[str], known_names: Collection[str]) -> list[str]:

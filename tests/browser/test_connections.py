@@ -17,7 +17,7 @@ from playwright.async_api import Page, expect
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
-from supervisor.features.certificates.pem import new_key
+from supervisor.certificates.pem import new_key
 from supervisor.model.settings import HTTP_PORT
 from tests.support.browser import browser_page, needs_chromium
 from tests.support.certificates.self_signed import certificate_for

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.async_api import expect
 
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from tests.support.browser import needs_chromium
 from tests.support.fleet.fleet import GROUP, Fleet
 from tests.support.fleet.watched_ring import get_member_id, kill_host, open_dashboard, watched_ring

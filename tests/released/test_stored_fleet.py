@@ -18,7 +18,7 @@ from stead.hosts.backups.choice import rank_backup
 from stead.hosts.backups.programs import DiskGuard
 from stead.hosts.backups.restic import Repository
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError
-from supervisor.features.fleet.data.directory_mark import read_mark
+from supervisor.fleet.data.directory_mark import read_mark
 from tests.support import forked
 from tests.support.ports import free_port
 from tests.support.released.fleet import SERVICES, keep_former_defaults, read_starts

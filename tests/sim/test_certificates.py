@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from supervisor.features.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
+from supervisor.certificates.core.schedule import CLAIM_S, Stage, rank_hosts
 from tests.support.marks import mark_long_after_first
 from tests.support.seeds import scale_seeds
 from tests.support.sim.certificates import DAY, HOUR, World, get_stage

@@ -2,7 +2,7 @@
 
 import pytest
 
-from supervisor.features.fleet.data.handover import Handover
+from supervisor.fleet.data.handover import Handover
 from tests.support.sim.fleet.data_seeds import describe_failure
 
 pytestmark = pytest.mark.simulation

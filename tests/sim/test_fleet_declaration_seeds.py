@@ -2,9 +2,9 @@
 
 import pytest
 
-from supervisor.features.fleet.core import ownership
-from supervisor.features.fleet.service_driver import ServiceDriver
-from supervisor.features.fleet.step_rollouts import StepRollouts
+from supervisor.fleet.core import ownership
+from supervisor.fleet.service_driver import ServiceDriver
+from supervisor.fleet.step_rollouts import StepRollouts
 from tests.support.sim.fleet.checkers import Rule
 from tests.support.sim.fleet.seeds import run_seed
 

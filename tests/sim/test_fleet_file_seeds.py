@@ -8,8 +8,8 @@ from hart.toml import loads
 from stead.fleet.aws_roles import AWS_KEYS
 from stead.fleet.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
 from supervisor.cluster.rollout.declared import DeclaredSpecs
-from supervisor.features.fleet.core.change import StepProgress
-from supervisor.features.fleet.declared_services import DeclaredServices
+from supervisor.fleet.core.change import StepProgress
+from supervisor.fleet.declared_services import DeclaredServices
 from supervisor.model.spec.spec import SPEC_KEYS
 from supervisor.model.spec.update_policy import POLICY_KEYS
 from tests.support.sim.fleet.checkers import Rule

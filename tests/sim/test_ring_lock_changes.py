@@ -15,8 +15,8 @@ import pytest
 
 from steadlib.errors import ConflictError, DeniedError
 from supervisor.api.lock.keeper import LockKeeper
-from supervisor.features.certificates.core import documents
-from supervisor.features.certificates.core.schedule import CertificateRequest
+from supervisor.certificates.core import documents
+from supervisor.certificates.core.schedule import CertificateRequest
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring import lock_notices
 from supervisor.ring.lock import files

@@ -18,10 +18,10 @@ from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys
 from steadlib.errors import ConflictError, DeniedError
-from supervisor.features.certificates import replacement
-from supervisor.features.certificates.certificate_watch import check_certificates
-from supervisor.features.certificates.keeper import CertificateKeeper
-from supervisor.features.certificates.pem import new_key
+from supervisor.certificates import replacement
+from supervisor.certificates.certificate_watch import check_certificates
+from supervisor.certificates.keeper import CertificateKeeper
+from supervisor.certificates.pem import new_key
 from supervisor.features.projects.record import Member, Record
 from supervisor.model.messages.host_file import GetGroupVersions
 from supervisor.model.reverse_proxy import PROXY_GROUP

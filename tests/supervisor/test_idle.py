@@ -22,10 +22,10 @@ from steadlib.files import write_atomic
 from steadlib.limits import HISTORY_POLL_S
 from supervisor.api.file_watch import WATCH_S
 from supervisor.base.condition import IDLE_POLL_S
+from supervisor.certificates.keeper import CertificateKeeper
 from supervisor.cluster.lease.electors import Electors
 from supervisor.cluster.rollout.alarm_reader import AlarmReader
 from supervisor.cluster.rollout.channel_poller import ChannelPoller
-from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall import driver
 from supervisor.features.notifications.stored_webhook import StoredWebhook

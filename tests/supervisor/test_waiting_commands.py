@@ -10,8 +10,8 @@ import pytest
 from stead.cli import index
 from stead.hosts import reboot
 from steadlib.errors import ServiceError, SteadError
+from supervisor.certificates.keeper import CertificateKeeper
 from supervisor.cli.host import host_file
-from supervisor.features.certificates.keeper import CertificateKeeper
 from supervisor.model.messages.service_status import ServiceRow
 from tests.support.errors import assert_error
 from tests.support.sim.fleet.change_outcomes import GROUP, VALIDATING_HOOKS

@@ -4,8 +4,8 @@ from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.implied.complete import complete_file
 from stead.fleet.refusals import refuse_all
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.messages import FleetHost, FleetState
-from supervisor.features.fleet.planning_messages import RingFacts
+from supervisor.fleet.messages import FleetHost, FleetState
+from supervisor.fleet.planning_messages import RingFacts
 
 GROUP = "web.default"
 

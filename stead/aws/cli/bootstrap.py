@@ -51,8 +51,8 @@ from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_comma
 from supervisor.cli.systemd.systemd_unit import render_unit
 from supervisor.features.clouds.aws.ring_key import get_or_create_key
 from supervisor.features.clouds.aws.scaling.core.launch import require_healthy
-from supervisor.features.fleet.messages import GetFleet
-from supervisor.features.fleet.planning_messages import InspectRing
+from supervisor.fleet.messages import GetFleet
+from supervisor.fleet.planning_messages import InspectRing
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.storage.announced_services import announce

@@ -19,7 +19,7 @@ from steadlib.clouds.aws.errors import is_denied_by_aws
 from steadlib.errors import InputError, ServiceError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.fleet.planning_messages import CheckDepot
 
 START_LIMIT_S: Final = 900.0  # After this time, Auto Scaling gives up an instance without Stead.
 # A refresh replaces the instances in turns, each with its data.

@@ -38,7 +38,7 @@ from stead.hosts.login import Login
 from stead.hosts.ssh import Ssh
 from steadlib.errors import InputError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import write_atomic
-from supervisor.features.fleet.core.state import Problem
+from supervisor.fleet.core.state import Problem
 
 PLUGIN: Final = "session-manager-plugin"
 PLUGIN_PAGE: Final = (

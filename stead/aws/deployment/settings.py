@@ -22,7 +22,7 @@ from stead.hosts.backups.log_catalog import LOG_SUFFIX
 from stead.hosts.site_settings import NO_AUTHORITY
 from steadlib.errors import ConflictError, FormatError
 from supervisor.base.domain_names import can_be_certified
-from supervisor.features.fleet.core.declaration import DeclaredService
+from supervisor.fleet.core.declaration import DeclaredService
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.spec.load_balancer import LoadBalancer
 from supervisor.model.spec.spec import ServiceGroup

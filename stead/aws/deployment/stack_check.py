@@ -28,8 +28,8 @@ from stead.aws.template.settings import StackRecord, StackSettings, name_hosts_s
 from stead.fleet.aws_roles import AwsRole
 from stead.fleet.cloud import Instance
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
-from supervisor.features.fleet.core.state import Problem
-from supervisor.features.fleet.verdict.core.observations import ProblemKind
+from supervisor.fleet.core.state import Problem
+from supervisor.health.core.observations import ProblemKind
 from supervisor.model.verdict import Level
 
 UNDO: Final = "undo that change in the AWS account"

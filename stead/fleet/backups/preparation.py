@@ -28,9 +28,9 @@ from stead.hosts.backups.location_access import BUCKET_ADVICE
 from steadlib.cli.console import warn
 from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.backup_rules import get_key_group
-from supervisor.features.fleet.core.declaration import DeclaredBackups
-from supervisor.features.fleet.data.messages import InspectBackups
+from supervisor.fleet.core.backup_rules import get_key_group
+from supervisor.fleet.core.declaration import DeclaredBackups
+from supervisor.fleet.data.messages import InspectBackups
 from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.versions import choose_next_version, name_version
 

@@ -20,7 +20,7 @@ from stead.fleet.records import list_accepted_releases, read_records
 from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import SteadError, UsageError
-from supervisor.features.fleet.messages import CheckFleetStatus, GetFleet
+from supervisor.fleet.messages import CheckFleetStatus, GetFleet
 
 
 def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:

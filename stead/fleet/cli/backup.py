@@ -34,14 +34,14 @@ from steadlib.errors import (
 from steadlib.messages import to_plain
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.features.fleet.core.data_reports import DataStatus
-from supervisor.features.fleet.core.declaration import DeclaredData
-from supervisor.features.fleet.data.messages import (
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.declaration import DeclaredData
+from supervisor.fleet.data.messages import (
     BackUpService,
     ListServiceBackups,
     RestoreService,
 )
-from supervisor.features.fleet.data.obstacles import describe_source
+from supervisor.fleet.data.obstacles import describe_source
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.tasks import Catalog
 

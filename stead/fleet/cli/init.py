@@ -30,8 +30,8 @@ from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors, write_atomic
 from supervisor.base.control.messages import Request
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.projects.services import list_possible_servers
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.model.reverse_proxy import WEB_SERVER
 
 KEYS_DIR: Final = "keys"

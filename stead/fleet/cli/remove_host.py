@@ -40,7 +40,7 @@ from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageEr
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.messages import FleetState
+from supervisor.fleet.messages import FleetState
 
 
 @declare.command(

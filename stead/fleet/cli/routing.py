@@ -30,7 +30,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
-from supervisor.features.fleet.messages import FleetState, GetFleet
+from supervisor.fleet.messages import FleetState, GetFleet
 
 NO_DEPOT_URL: Final = "-"  # A placeholder that matches no real server.
 

@@ -32,7 +32,7 @@ from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.cli.options import send
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.access import RevokeOperatorToken
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the fleet.")

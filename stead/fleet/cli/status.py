@@ -22,15 +22,15 @@ from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.fleet.core.data_reports import DataStatus
-from supervisor.features.fleet.messages import (
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.messages import (
     CheckFleetStatus,
     FleetRevision,
     FleetStatus,
     GetFleet,
     GetFleetStatus,
 )
-from supervisor.features.fleet.verdict.core.problems import needs_attention
+from supervisor.health.core.problems import needs_attention
 from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")

@@ -29,7 +29,7 @@ from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import SteadError, joined
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.messages import GetFleet
 
 purge_option = click.option(
     "--purge", is_flag=True, help="Also delete Stead, the depot and all data, logs and secrets."

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from stead.fleet.backups.plan import name_package
 from stead.fleet.implied.settings import Inputs
 from stead.missing_lines import MissingLine
-from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.reverse_proxy import WEB_SERVER
 
 

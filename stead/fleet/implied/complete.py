@@ -53,8 +53,8 @@ from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from stead.missing_lines import MissingLine, build_lines_error
 from steadlib.errors import ConflictError, InputError, SteadError
-from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
-from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.declaration import Declaration, ServiceChoices
+from supervisor.fleet.core.needs import PackageNeeds
 
 
 class Completion(Struct, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from stead.fleet.implied.settings import Inputs
 from stead.fleet.placement import place_services
 from stead.missing_lines import MissingLine
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology
 
 

@@ -32,7 +32,7 @@ from stead.fleet.fleet_file import LOCAL_HOST
 from stead.fleet.implied.logins import Client, is_server
 from stead.fleet.implied.settings import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
-from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
 
 REPLICATION_KEY: Final = "replication_password"

@@ -9,7 +9,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.job_lines import build_job_line, runs_jobs_on_each_host
 from stead.fleet.ring import RingState
 from stead.missing_lines import MissingLine
-from supervisor.features.fleet.core.comparison import Standing
+from supervisor.fleet.core.comparison import Standing
 from supervisor.model.spec.spec import JobMode
 
 

@@ -32,7 +32,7 @@ from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_pa
 from stead.fleet.implied.settings import Inputs
 from stead.fleet.steps import Step, plan_risk
 from steadlib.errors import ConfigError, ConflictError
-from supervisor.features.fleet.core.needs import NeededLogin
+from supervisor.fleet.core.needs import NeededLogin
 
 # The servers' administrators and their own databases.
 RESERVED_NAMES: Final = frozenset({"postgres", "root", "mysql", "replication"})

@@ -12,9 +12,9 @@ from hart.runtime.redis_durability import REDIS
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import place_services
 from stead.fleet.ring import Ring, RingState
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.planning_messages import GroupDraft, ReadNeeds
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
 def fetch_needs(

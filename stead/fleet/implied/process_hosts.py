@@ -16,7 +16,7 @@ from stead.hosts.login import Login
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration import Declaration
 
 
 class ProcessHosts:

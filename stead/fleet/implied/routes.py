@@ -30,7 +30,7 @@ from stead.fleet.implied.settings import Implied, Inputs, KeyPath
 from stead.fleet.placement import place_services
 from steadlib.errors import ConfigError, ConflictError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.declaration import ConfigScope
+from supervisor.fleet.core.declaration import ConfigScope
 from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.groups.web_table import WEB_KEY, has_domains
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, PROXY_PACKAGES, WEB_SERVER

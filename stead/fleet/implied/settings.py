@@ -27,8 +27,8 @@ from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from steadlib.errors import ConfigError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.core.declaration import ServiceChoices
-from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.declaration import ServiceChoices
+from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceGroup
 
 KeyPath = tuple[str, ...]

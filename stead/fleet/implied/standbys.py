@@ -23,7 +23,7 @@ from stead.fleet.ring import RingState
 from stead.missing_lines import MissingLine
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology
 
 SYNCHRONOUS_KEY: Final = ("settings", "synchronous_standby_names")

@@ -12,7 +12,7 @@ from stead.fleet.ssh.databases import choose_bind
 from stead.hosts.database.access import format_shell_command
 from stead.hosts.database.operations import BoundDatabase
 from supervisor.cli.options import send
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.backups.tasks import ROOT_VARIABLE
 from supervisor.model.messages.config_view import ShowConfig
 

@@ -41,7 +41,7 @@ from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
 from supervisor.cli.options import send
-from supervisor.features.fleet.depot_token_file import locate_token, parse_token, store_token
+from supervisor.fleet.depot_token_file import locate_token, parse_token, store_token
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 

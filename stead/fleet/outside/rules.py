@@ -10,9 +10,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.fleet.core.entrances import PublicSite
-from supervisor.features.fleet.verdict.core.observations import Observation, ProblemKind
-from supervisor.features.fleet.verdict.core.requirements import Need
+from supervisor.fleet.core.entrances import PublicSite
+from supervisor.health.core.observations import Observation, ProblemKind
+from supervisor.health.core.requirements import Need
 from supervisor.model.reverse_proxy import is_page_error
 
 OPT_OUT: Final = (

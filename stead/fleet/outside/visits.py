@@ -25,10 +25,10 @@ from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
 from steadlib.http.loopback import is_loopback
 from supervisor.base import clock
-from supervisor.features.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
-from supervisor.features.fleet.verdict.core.judgement import Verdict, judge_visits
-from supervisor.features.fleet.verdict.core.observations import Observation
-from supervisor.features.fleet.verdict.core.requirements import Need, Requirement
+from supervisor.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
+from supervisor.health.core.judgement import Verdict, judge_visits
+from supervisor.health.core.observations import Observation
+from supervisor.health.core.requirements import Need, Requirement
 
 TIMEOUT_S: Final = 10.0
 RETRY_DELAY_S: Final = 0.5

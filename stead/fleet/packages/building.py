@@ -30,7 +30,7 @@ from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
-from supervisor.features.fleet.core.state import HostSystem
+from supervisor.fleet.core.state import HostSystem
 
 SSH_ADVICE: Final = 'set builder = "{login}" in [fleet]'
 AWS_ADVICE: Final = 'in [fleet], set aws.image = "ubuntu", or a builder with an older system'

@@ -24,7 +24,7 @@ from stead.fleet.fleet_file import FleetFile
 from stead.fleet.postgresql_versions import CLASSIC_VERSION
 from stead.fleet.ring import Ring, RingState
 from steadlib.errors import ConflictError, SteadError, UnavailableError
-from supervisor.features.fleet.planning_messages import ReadCollation
+from supervisor.fleet.planning_messages import ReadCollation
 
 ICU_LIBRARY: Final = re.compile(r"libicui18n\.so\.(\d+)")
 CLASSIC_COLLATION: Final = ""

@@ -17,7 +17,7 @@ from hart.toml import loads
 from stead.fleet.fleet_file import make_unbuilt_ident
 from stead.fleet.plan_source import INCLUDED_PLANS, PlanSource
 from steadlib.errors import NotFoundError
-from supervisor.features.fleet.release_settings import ReleaseSettings
+from supervisor.fleet.release_settings import ReleaseSettings
 from supervisor.model.template_rendering.disclosure import parse_port
 
 

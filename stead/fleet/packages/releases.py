@@ -55,10 +55,10 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.core.declaration import Build
-from supervisor.features.fleet.core.releases import is_bundled
-from supervisor.features.fleet.core.state import HostSystem
-from supervisor.features.fleet.planning_messages import CheckDepot, ReadCollation
+from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
 
 if TYPE_CHECKING:
     from stead.fleet.packages.sources import Sources

@@ -26,7 +26,7 @@ from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from stead.hosts.ssh import Ssh
 from steadlib.errors import UsageError
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration import Declaration
 
 
 class Archives(NamedTuple):

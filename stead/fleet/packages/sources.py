@@ -41,7 +41,7 @@ from hart.image.build_values import locate_files, read_values
 from stead.fleet.plan_source import PlanSource
 from steadlib.errors import NotFoundError
 from steadlib.files import translate_os_errors, walk
-from supervisor.features.fleet.core.declaration import Build
+from supervisor.fleet.core.declaration import Build
 
 HASH_BYTES: Final = 12
 INSTALLED_DIRS: Final = ("node_modules", "bower_components", ".venv", "venv")

@@ -6,7 +6,7 @@ it has written the *reader rules* that admit the group's AWS instances. A listed
 it runs the service by hand, or is unreachable and may still run it.
 
 The hosts remove such readers by themselves where they can, by the same rules as this module
-(supervisor/features/fleet/secrets/rules.py). The command finishes whatever is left after its wait.
+(supervisor/fleet/secrets/rules.py). The command finishes whatever is left after its wait.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.new_readers import find_reader_of_all
 from stead.fleet.steps import Step, plan_risk
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.backup_rules import is_key_group
-from supervisor.features.fleet.planning_messages import SecretFacts
-from supervisor.features.fleet.secrets import rules
-from supervisor.features.fleet.secrets.rules import Departure, GroupReaders
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.planning_messages import SecretFacts
+from supervisor.fleet.secrets import rules
+from supervisor.fleet.secrets.rules import Departure, GroupReaders
 from supervisor.model.secrets.restrictions import RESTRICTION_PREFIX
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

@@ -17,7 +17,7 @@ from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.secrets.plan import SecretPlan
 from stead.fleet.secrets.sources import obtain_value
 from steadlib.errors import ConflictError, SteadError
-from supervisor.features.fleet.secrets.messages import CompareFleetSecrets, hash_value
+from supervisor.fleet.secrets.messages import CompareFleetSecrets, hash_value
 
 BATCH_SIZE: Final = 200  # This many comparisons fit into one request, even with long names.
 

@@ -22,9 +22,9 @@ from stead.fleet.fleet_file import FleetFile, SecretKey
 from stead.fleet.placement import list_pinned
 from stead.fleet.present_secrets import name_present_value
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.backup_rules import is_key_group
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import GroupFacts, SecretFacts
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import GroupFacts, SecretFacts
 from supervisor.model.secrets.versions import split_name
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

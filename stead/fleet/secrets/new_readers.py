@@ -23,7 +23,7 @@ from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.planning_messages import SecretFacts
+from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

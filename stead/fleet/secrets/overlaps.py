@@ -41,7 +41,7 @@ from stead.fleet.secrets.inputs import Inputs
 from stead.fleet.steps import Step, plan_risk
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.disclosure import nest_value
 

@@ -42,7 +42,7 @@ from stead.fleet.secrets.new_readers import plan_new_readers
 from stead.fleet.secrets.values import ValuePlanner
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError
-from supervisor.features.fleet.secrets.rules import list_webhook_values
+from supervisor.fleet.secrets.rules import list_webhook_values
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 
 

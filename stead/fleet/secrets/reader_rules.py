@@ -24,7 +24,7 @@ from stead.fleet.secrets.inputs import RULE_START, RULES_HEADER, GroupAccess, In
 from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, FormatError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.planning_messages import GroupFacts
 
 
 def require_matching_roles(inputs: Inputs) -> None:

@@ -26,8 +26,8 @@ from stead.fleet.takeover import list_running
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.secrets import rules
-from supervisor.features.fleet.secrets.rules import Departure
+from supervisor.fleet.secrets import rules
+from supervisor.fleet.secrets.rules import Departure
 
 
 def require_known_secrets(inputs: Inputs) -> None:

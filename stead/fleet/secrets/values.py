@@ -39,7 +39,7 @@ from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path
-from supervisor.features.fleet.planning_messages import SecretFacts
+from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

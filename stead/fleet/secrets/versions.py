@@ -21,8 +21,8 @@ from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey
 from stead.fleet.present_secrets import find_present_version
 from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.values import ValuePlanner
-from supervisor.features.fleet.core.document import FORMAT
-from supervisor.features.fleet.messages import build_unversioned_error
+from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.messages import build_unversioned_error
 from supervisor.model.secrets.versions import choose_next_version
 
 

@@ -30,7 +30,7 @@ from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
-from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
 
 
 class SshRing(Ring):

@@ -26,8 +26,8 @@ from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
 from steadlib.errors import UsageError
 from steadlib.http.connection import LOOPBACK
-from supervisor.features.fleet.core.depot_access import DEPOT_PORT
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.core.depot_access import DEPOT_PORT
+from supervisor.fleet.messages import GetFleet
 
 # These commands concern one host but change nothing, so Stead may choose the host.
 ANY_HOST_COMMANDS: Final = frozenset(

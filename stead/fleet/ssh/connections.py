@@ -48,10 +48,10 @@ from supervisor.base.control.client import (
     check_request_size,
     ignore,
 )
-from supervisor.features.fleet.core.declaration import DeclaredHost
-from supervisor.features.fleet.core.validation import MEMBER_ID
-from supervisor.features.fleet.messages import FleetState, GetFleet
-from supervisor.features.fleet.planning_messages import InspectRing
+from supervisor.fleet.core.declaration import DeclaredHost
+from supervisor.fleet.core.validation import MEMBER_ID
+from supervisor.fleet.messages import FleetState, GetFleet
+from supervisor.fleet.planning_messages import InspectRing
 from supervisor.model.messages.ring import ListMembers
 
 

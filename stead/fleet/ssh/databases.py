@@ -18,8 +18,8 @@ from stead.hosts.pause import Application, Instance
 from stead.hosts.running_jobs import Scope
 from steadlib.errors import NotFoundError, UnavailableError, UsageError
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.config_view import ShowConfig
 from supervisor.model.messages.lease import GetElection
 from supervisor.model.spec.spec import Topology

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from steadlib.files import write_atomic
 from steadlib.http.connection import LOOPBACK
-from supervisor.features.certificates import pem
+from supervisor.certificates import pem
 
 # Only `stead apply` renews the certificate, so half of its lifetime is left for that.
 RENEWAL_MARGIN_S: Final = pem.ROOT_DAYS / 2 * pem.DAY_S

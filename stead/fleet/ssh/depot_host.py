@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from stead.fleet.fleet_file import FleetFile, find_depot_host
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.depot_access import DEPOT_ROLE, find_declared_depot_host
-from supervisor.features.fleet.core.releases import is_bundled
-from supervisor.features.fleet.messages import FleetState
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.depot_access import DEPOT_ROLE, find_declared_depot_host
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.messages import FleetState
 
 
 def is_depot_alive(state: FleetState | None) -> bool:

@@ -21,9 +21,9 @@ from steadlib.cli.console import say
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.depot_access import find_declared_depot_host
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.access import GetJoinRules
 from supervisor.model.messages.ring import DepartRing
 

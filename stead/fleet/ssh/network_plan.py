@@ -22,8 +22,8 @@ from stead.fleet.steps import Step
 from stead.hosts.tunnels import parse_config
 from steadlib.errors import FormatError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.private_network.rules import Network, NetworkConfig
+from supervisor.fleet.core.declaration import Declaration
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
 

@@ -29,7 +29,7 @@ from stead.hosts.ssh import Ssh
 from stead.hosts.transfer import copy_file
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import NotFoundError, SteadError, StorageError
-from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.fleet.planning_messages import CheckDepot
 
 ARTIFACTS_DIR: Final = "/hab/cache/artifacts"
 

@@ -15,7 +15,7 @@ from stead.bundle.parts import PROXY, TUNNEL
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.protection import choose_protection
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.declaration import Protection
+from supervisor.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_PACKAGE
 

@@ -10,9 +10,9 @@ from stead.hosts.agent import control
 from stead.hosts.agent.channel import Channel
 from stead.hosts.operations import Forward
 from steadlib.errors import DeniedError
-from supervisor.features.certificates.messages import ListCertificates
-from supervisor.features.fleet.messages import GetFleet, PublishFleet
-from supervisor.features.fleet.planning_messages import (
+from supervisor.certificates.messages import ListCertificates
+from supervisor.fleet.messages import GetFleet, PublishFleet
+from supervisor.fleet.planning_messages import (
     CheckDepot,
     CheckGroups,
     InspectRing,

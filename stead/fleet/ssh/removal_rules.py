@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.state import Convergence, FleetHost
 from supervisor.model.private_network import NETWORK_GROUP
 
 

@@ -11,7 +11,7 @@ from hart.installed.c_library import parse_version
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.version_check import require_supported_version
-from supervisor.features.fleet.core.depot_access import DEPOT_PORT
+from supervisor.fleet.core.depot_access import DEPOT_PORT
 
 DEPOT_UNIT: Final = "stead-depot"
 DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"

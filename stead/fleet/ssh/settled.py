@@ -27,9 +27,9 @@ from stead.fleet.ssh.setup import Setup
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import GetBuild
 from steadlib.errors import SteadError
-from supervisor.features.fleet.core.depot_access import find_declared_depot_host
-from supervisor.features.fleet.messages import FleetState
-from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.messages import FleetState
+from supervisor.fleet.planning_messages import CheckDepot
 
 
 def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | None:

@@ -32,10 +32,10 @@ from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.depot_access import find_declared_depot_host
-from supervisor.features.fleet.messages import FleetState, GetFleet
-from supervisor.features.fleet.planning_messages import CheckDepot
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.messages import FleetState, GetFleet
+from supervisor.fleet.planning_messages import CheckDepot
 from supervisor.model.messages.ring import JoinRing
 
 

@@ -24,7 +24,7 @@ from stead.hosts.running_jobs import Scope
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.messages.service import StopJob
 from supervisor.model.messages.supervisor import BeginShutdown

@@ -25,9 +25,9 @@ from stead.project.steps import (
 )
 from stead.project_location import PROJECT_FILE
 from supervisor.base import clock
-from supervisor.features.certificates.core.documents import covers
-from supervisor.features.certificates.messages import CertificateRow
-from supervisor.features.certificates.validity import describe_certificate_problem, find_certificate
+from supervisor.certificates.core.documents import covers
+from supervisor.certificates.messages import CertificateRow
+from supervisor.certificates.validity import describe_certificate_problem, find_certificate
 from supervisor.features.projects.checks import (
     Check,
     CheckKind,

@@ -33,11 +33,11 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.files import read_text
 from steadlib.limits import TOML_MAX
-from supervisor.features.certificates.core.documents import (
+from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
     iter_certificate_names,
 )
-from supervisor.features.certificates.messages import (
+from supervisor.certificates.messages import (
     AuthorityRow,
     CertificateRow,
     ListCertificates,

@@ -11,12 +11,12 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import authority, settings
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError
-from supervisor.features.certificates.core.documents import (
+from supervisor.certificates.core.documents import (
     iter_certificate_names,
     iter_restricted_names,
     secret_name,
 )
-from supervisor.features.certificates.messages import (
+from supervisor.certificates.messages import (
     CertificateHosts,
     CertificateUser,
     ChangeCertificateHosts,

@@ -37,7 +37,7 @@ from steadlib.schedules.time_zone import find_time_zone
 from supervisor.base import clock
 from supervisor.base.control import client
 from supervisor.base.control.not_running import find_running_roots
-from supervisor.features.certificates.messages import CertificateList, ListCertificates
+from supervisor.certificates.messages import CertificateList, ListCertificates
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.doctor.capabilities.probes import probe_host
 from supervisor.features.doctor.rules import PORTS, Disk, Facts, KeyFile, Port

@@ -32,7 +32,7 @@ from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.features.events.core import document_entries
 from supervisor.features.events.core.selection import EntryFilter
 from supervisor.features.events.core.service_changes import ServiceChanges
-from supervisor.features.fleet.core.document import read_document
+from supervisor.fleet.core.document import read_document
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.census import GroupMember

@@ -15,10 +15,10 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.cli.questions import confirm
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.listing import summarize_names
+from supervisor.certificates.messages import RenewCertificates
 from supervisor.cli.backing_services.passwords import store_secret
 from supervisor.cli.options import send
 from supervisor.cli.rings.ring_key import wait_option
-from supervisor.features.certificates.messages import RenewCertificates
 from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret
 
 NAMES_SHOWN = 20

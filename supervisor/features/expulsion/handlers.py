@@ -25,7 +25,7 @@ from supervisor.api.host import Host
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import reporting_published
-from supervisor.features.certificates.core import documents
+from supervisor.certificates.core import documents
 from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret, MemberExpelled
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys import key_rotation

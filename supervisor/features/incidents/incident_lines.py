@@ -13,8 +13,8 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.symptoms.core.incidents import detect_symptoms
 from supervisor.gossip.membership.members import RingMember
+from supervisor.health.symptoms.core.incidents import detect_symptoms
 from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.symptom import IncidentKind, Symptom

@@ -17,7 +17,6 @@ from msgspec import Struct
 from steadlib.errors import SteadError, with_next
 from supervisor.base import clock
 from supervisor.base.part import HostPart
-from supervisor.features.fleet_summary.overview import count_services
 from supervisor.features.metrics.core.recent_responses import ResponseCache
 from supervisor.features.metrics.core.rows import Cell
 from supervisor.features.metrics.core.samples import Reading, ServiceCounters, compute_sample
@@ -25,6 +24,7 @@ from supervisor.features.metrics.core.spans import SAMPLE_S, seconds_until_sampl
 from supervisor.features.metrics.counters import UsageReader, read_host_usage, read_request_counts
 from supervisor.features.metrics.store import add_sample
 from supervisor.gossip.messages import MemberHealth
+from supervisor.health.summaries.overview import count_services
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 
 if TYPE_CHECKING:

@@ -54,10 +54,10 @@ from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
-from supervisor.features.symptoms.core.incidents import Incident, update_incidents
-from supervisor.features.symptoms.review import review_symptoms
-from supervisor.features.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.health.symptoms.core.incidents import Incident, update_incidents
+from supervisor.health.symptoms.review import review_symptoms
+from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup

@@ -20,8 +20,8 @@ from supervisor.features.projects.project_views import (
     view_projects,
 )
 from supervisor.features.projects.record import Record
-from supervisor.features.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
-from supervisor.features.symptoms.symptom_watch import SymptomWatch
+from supervisor.health.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
+from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.backups.backup_state import BackupState
 
 

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
-from supervisor.features.fleet.data.keeper import DataKeeper
 from supervisor.features.projects.data_guard import ProjectData
 from supervisor.features.projects.project_watch import ProjectWatch
+from supervisor.fleet.data.keeper import DataKeeper
 
 
 class Hooks(FeatureHooks):

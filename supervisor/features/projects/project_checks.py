@@ -24,7 +24,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import FormatError
 from steadlib.http.loopback import is_loopback
 from supervisor.base import clock
-from supervisor.features.certificates.core import documents
+from supervisor.certificates.core import documents
 from supervisor.features.firewall.table import NO_NFT
 from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.features.projects.checks import build_returned_host_check
@@ -33,9 +33,9 @@ from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOP
 from supervisor.features.projects.data_marks import iter_marks, suggest_remedies
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import is_service_healthy
-from supervisor.features.symptoms.core.incidents import is_broken
-from supervisor.features.symptoms.waits import describe_service_wait
 from supervisor.gossip.messages import MemberHealth
+from supervisor.health.symptoms.core.incidents import is_broken
+from supervisor.health.symptoms.waits import describe_service_wait
 from supervisor.holder import sock_diag
 from supervisor.model.backups.backup_state import STATE_FILE, BackupState
 from supervisor.model.groups.census import ServiceFailure

@@ -13,8 +13,8 @@ from supervisor.features.projects.core import verdict
 from supervisor.features.projects.project_views import view_projects
 from supervisor.features.projects.record import State
 from supervisor.features.projects.services import list_possible_services
-from supervisor.features.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.features.web_base.context import PageContext
+from supervisor.health.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import GetRollout, RolloutState, RolloutStatus
 from supervisor.model.verdict import Level

@@ -11,9 +11,9 @@ from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.project_checks import StoredProject, check_projects, load_projects
 from supervisor.features.projects.record import Record
-from supervisor.features.symptoms.port_watch import PortWatch, WebPort
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth
+from supervisor.health.symptoms.port_watch import PortWatch, WebPort
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.symptom import Symptom
 from supervisor.service.host_interfaces import HostPort

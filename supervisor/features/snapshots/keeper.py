@@ -33,7 +33,7 @@ from steadlib.listing import summarize_names
 from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
-from supervisor.features.snapshots import role_key, transfer
+from supervisor.features.snapshots import transfer
 from supervisor.features.snapshots.content import (
     LINEAGE_KEY,
     SAVED_KEYS,
@@ -52,6 +52,7 @@ from supervisor.features.snapshots.rules import (
     must_await_store,
     plan_restore,
 )
+from supervisor.fleet import role_key
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION

@@ -23,7 +23,7 @@ from steadlib.errors import NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_file
 from supervisor.base import clock
-from supervisor.features.fleet_summary import groups
+from supervisor.health.summaries import groups
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.service_level import get_service_level
 from supervisor.model.verdict import (

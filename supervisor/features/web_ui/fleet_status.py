@@ -11,8 +11,8 @@ from weakref import WeakKeyDictionary
 
 from supervisor.base import clock
 from supervisor.base.part import HostParts
-from supervisor.features.fleet.messages import FleetStatus, GetFleetStatus
 from supervisor.features.web_base.context import PageContext
+from supervisor.fleet.messages import FleetStatus, GetFleetStatus
 
 LIFETIME_FACTOR: Final = 20  # This limits the status to about 5% of the supervisor's time.
 LIFETIME_MAX_S: Final = 1.0  # Half of the time between a page's refreshes.

@@ -20,16 +20,16 @@ from supervisor.cluster.rollout.core.proposal import find_last_good_state
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.features.events.events_page import fetch_recent_events
-from supervisor.features.fleet_summary.groups import build_member_row, find_pending_release
 from supervisor.features.incidents.incident_lines import IncidentLine, build_incident_lines
 from supervisor.features.metrics import graphs
-from supervisor.features.symptoms.ring_symptoms import iter_host_symptoms
 from supervisor.features.web_base.context import HOSTS_TRIED, PAGE_SIZE, PageContext, parse_number
 from supervisor.features.web_base.rendering import format_hostnames
 from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import count_instances
 from supervisor.features.web_ui.hosts import get_host_line, list_idle_hosts
 from supervisor.gossip.messages import MemberHealth
+from supervisor.health.summaries.groups import build_member_row, find_pending_release
+from supervisor.health.symptoms.ring_symptoms import iter_host_symptoms
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.config_view import (

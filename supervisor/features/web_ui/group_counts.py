@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
-from supervisor.features.fleet.messages import FleetStatus
+from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.census import GroupMember
 

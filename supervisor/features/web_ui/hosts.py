@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from steadlib.errors import InputError, NotFoundError
 from supervisor.base import clock
-from supervisor.features.fleet_summary import overview
-from supervisor.features.fleet_summary.overview import HostLine, HostSummary
 from supervisor.gossip.messages import MemberHealth, Record
+from supervisor.health.summaries import overview
+from supervisor.health.summaries.overview import HostLine, HostSummary
 from supervisor.model.groups import facts
 from supervisor.model.groups.fact_view import read_group_rows, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs

@@ -44,15 +44,6 @@ from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.features.drift.messages import RunChecks
 from supervisor.features.events import events_page
-from supervisor.features.fleet.messages import FleetStatus
-from supervisor.features.fleet_summary import overview
-from supervisor.features.fleet_summary.groups import (
-    ChangeLine,
-    GroupLine,
-    build_change_lines,
-    build_group_line,
-)
-from supervisor.features.fleet_summary.overview import HostFilter, HostLine
 from supervisor.features.gateway.control import require_private_connection
 from supervisor.features.gateway.paths import describe_paths
 from supervisor.features.gateway.request_body import read_body
@@ -64,11 +55,6 @@ from supervisor.features.pipeline import pipeline_page
 from supervisor.features.projects import project_page
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.restore import restore_page
-from supervisor.features.symptoms.ring_symptoms import (
-    describe_isolation,
-    find_blocked_rollouts,
-    iter_host_symptoms,
-)
 from supervisor.features.web_base.context import (
     HOSTS_TRIED,
     PAGE_SIZE,
@@ -90,7 +76,21 @@ from supervisor.features.web_ui.hosts import (
     summarize_hosts,
 )
 from supervisor.features.web_ui.session import set_cookie
+from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
+from supervisor.health.summaries import overview
+from supervisor.health.summaries.groups import (
+    ChangeLine,
+    GroupLine,
+    build_change_lines,
+    build_group_line,
+)
+from supervisor.health.summaries.overview import HostFilter, HostLine
+from supervisor.health.symptoms.ring_symptoms import (
+    describe_isolation,
+    find_blocked_rollouts,
+    iter_host_symptoms,
+)
 from supervisor.model.groups.jobs import JobReport, all_jobs, read_host_jobs
 from supervisor.model.lifecycle.events import BACKOFF_STATES
 from supervisor.model.messages.deploy import ListRollouts, RolloutSummary

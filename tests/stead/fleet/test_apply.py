@@ -11,8 +11,8 @@ import pytest
 from stead.fleet.ring import Ring
 from steadlib.errors import ConfigError, ConflictError, LimitError
 from supervisor.api.commands.handlers import HANDLERS
-from supervisor.features.fleet.secrets.messages import StoreFleetSecret
 from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.fleet.secrets.messages import StoreFleetSecret
 from supervisor.model.secrets import sealed
 from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import GROUP, list_readers, run, set_password

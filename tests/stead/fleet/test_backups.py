@@ -16,10 +16,10 @@ from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from stead.hosts.backups import local_keys
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.data.backups import read_location
-from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.data.backups import read_location
+from supervisor.fleet.data.keeper import DataKeeper
 from tests.support.fleet_planning import build_file
 from tests.support.sim.fleet import data_worker, fleet_files
 from tests.support.sim.fleet.data_worker import (

@@ -5,9 +5,9 @@ from tomllib import loads
 import pytest
 
 from stead.fleet.configuration import build_drafts, describe_unowned_keys
-from supervisor.features.fleet.core.comparison import Standing
-from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.declaration import ConfigScope, Declaration, parse_spec
+from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.explanations import assert_mentions
 from tests.support.fleet_planning import GROUP, build_file, build_ring_state
 

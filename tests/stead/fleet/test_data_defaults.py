@@ -9,7 +9,7 @@ import pytest
 from hart.toml import dumps
 from stead.fleet import placement
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
-from supervisor.features.fleet.data.keeper import DataKeeper
+from supervisor.fleet.data.keeper import DataKeeper
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import apply, create_token, refuse

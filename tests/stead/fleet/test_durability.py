@@ -12,9 +12,9 @@ from stead.fleet.packages.sources import read_sources
 from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.core.declaration import Build
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.core.state import HostSystem
+from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.state import HostSystem
 from tests.support.fleet_planning import build_ring_state, complete_or_refuse
 
 GROUP, TARGET = "queue.default", "x86_64-linux"

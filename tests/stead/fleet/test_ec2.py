@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from steadlib.errors import UnavailableError
-from supervisor.features.snapshots import role_key
 from supervisor.features.snapshots.content import decrypt
 from supervisor.features.snapshots.keeper import LAUNCH_WAIT_S
+from supervisor.fleet import role_key
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.secrets import sealed

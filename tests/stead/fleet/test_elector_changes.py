@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stead.fleet.ring import Ring
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.messages import PublishFleet
+from supervisor.fleet.messages import PublishFleet
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet import declarations
 from tests.support.sim.fleet.commands import run

@@ -8,9 +8,9 @@ from stead.fleet.electors import choose_instances, explain_delay, plan_electors
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
-from supervisor.features.fleet.messages import FleetHost, FleetState
-from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts
+from supervisor.fleet.core.declaration import Declaration, DeclaredElectors
+from supervisor.fleet.messages import FleetHost, FleetState
+from supervisor.fleet.planning_messages import GroupFacts, RingFacts
 
 GROUP = "db.default"
 

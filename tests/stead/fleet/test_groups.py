@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from stead.fleet.groups import plan_groups
 from stead.fleet.placement import HostSetup, build_declaration
-from supervisor.features.fleet.core.comparison import Standing
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.outcome import Finding, Kind
-from supervisor.features.fleet.core.selection import GroupEdit, OpenChange
-from supervisor.features.fleet.messages import GroupRequest
-from supervisor.features.fleet.planning_messages import GroupFacts, GroupVerdict
+from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.outcome import Finding, Kind
+from supervisor.fleet.core.selection import GroupEdit, OpenChange
+from supervisor.fleet.messages import GroupRequest
+from supervisor.fleet.planning_messages import GroupFacts, GroupVerdict
 from supervisor.model.groups.config import hash_text
 from tests.support.explanations import assert_mentions
 from tests.support.fleet_planning import GROUP, build_file, build_ring_state

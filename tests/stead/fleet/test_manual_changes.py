@@ -7,7 +7,7 @@ from stead.fleet.ring import Ring
 from supervisor.base.clock import format_timestamp
 from supervisor.cli.options import sign_locally
 from supervisor.cluster.rollout.core.document import Result
-from supervisor.features.fleet.group_states import GroupStates
+from supervisor.fleet.group_states import GroupStates
 from supervisor.model.groups.config import make_config_key
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.sim.fleet.commands import run

@@ -12,9 +12,9 @@ from stead.fleet.inherited_addresses import is_address
 from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.core.comparison import Standing
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.errors import raises_error
 from tests.support.fleet_planning import GROUP, build_file, build_ring_state, complete_or_refuse
 from tests.support.sim.fleet.fleet_files import apply, fleet, refuse

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from stead.fleet.checked_status import add_visits
 from stead.fleet.outside import visits
 from stead.hosts import visitor
-from supervisor.features.certificates.pem import new_key
-from supervisor.features.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
-from supervisor.features.fleet.messages import FleetStatus
-from supervisor.features.fleet.verdict.listeners import list_addresses
+from supervisor.certificates.pem import new_key
+from supervisor.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
+from supervisor.fleet.messages import FleetStatus
+from supervisor.health.listeners import list_addresses
 from supervisor.ring.addresses import InterfaceAddress, Network
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port

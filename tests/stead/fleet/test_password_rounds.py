@@ -8,7 +8,7 @@ import pytest
 from stead.fleet.apply import ApplyOptions
 from stead.fleet.cli.rollback import list_earlier_secrets
 from steadlib.errors import ConflictError, ServiceError
-from supervisor.features.fleet.core.document import read_document
+from supervisor.fleet.core.document import read_document
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, interrupt, plan, read_stored_config, refuse

@@ -17,10 +17,10 @@ from stead.fleet.placement import HostSetup, build_declaration
 from stead.fleet.records import Records
 from stead.fleet.ring import RingState
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
-from supervisor.features.fleet.core.declaration import Build
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.core.state import HostSystem
-from supervisor.features.fleet.planning_messages import GroupFacts, ReadCollation
+from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.planning_messages import GroupFacts, ReadCollation
 from tests.support.fleet_planning import build_ring_state, complete_or_refuse
 
 GROUP, TARGET = "db.default", "x86_64-linux"

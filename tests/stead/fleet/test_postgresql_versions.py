@@ -6,8 +6,8 @@ from stead.fleet import placement
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.postgresql_versions import choose_plans, plan_upgrades
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.fleet_planning import build_ring_state
 
 

@@ -6,7 +6,7 @@ from stead.fleet.ring import Ring
 from steadlib.errors import UnavailableError
 from supervisor.base.control.progress import FleetEvent, GroupState, get_event
 from supervisor.cli.rollout_progress import RolloutDisplay
-from supervisor.features.fleet.messages import CheckFleetStatus
+from supervisor.fleet.messages import CheckFleetStatus
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply
 from tests.support.sim.fleet.service import CRASHES

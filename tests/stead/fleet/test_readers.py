@@ -6,8 +6,8 @@ import pytest
 
 from stead.fleet.ring import Ring
 from steadlib.errors import DeniedError
-from supervisor.features.certificates.keeper import CertificateKeeper
-from supervisor.features.fleet.converger import Converger
+from supervisor.certificates.keeper import CertificateKeeper
+from supervisor.fleet.converger import Converger
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet import tls_ring

@@ -11,7 +11,7 @@ from stead.fleet.records import (
     read_records,
     update_records,
 )
-from supervisor.features.fleet.core.declaration import Build, Declaration
+from supervisor.fleet.core.declaration import Build, Declaration
 
 ANN_TEXT, BOB_TEXT = (
     generate_signing_pair("shop", f"2026010100000{number}", bytes([number] * 32)).public.text()

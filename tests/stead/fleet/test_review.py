@@ -13,8 +13,8 @@ from stead.fleet.plan_source import list_shipped_plans
 from stead.fleet.review import review_file
 from stead.fleet.ring import RingState
 from steadlib.errors import ConfigError, LimitError, PlanError, SteadError
-from supervisor.features.fleet.core.comparison import is_same_config
-from supervisor.features.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.comparison import is_same_config
+from supervisor.fleet.core.needs import PackageNeeds
 from tests.support.errors import raises_error
 from tests.support.fleet_planning import build_file, build_ring_state, complete_or_refuse
 from tests.support.paths import PROJECT

@@ -2,8 +2,8 @@
 
 import pytest
 
-from supervisor.features.fleet.secrets.messages import hash_value
 from supervisor.features.notifications.stored_webhook import StoredWebhook
+from supervisor.fleet.secrets.messages import hash_value
 from supervisor.gossip.keys.identity import seal_for
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.commands import list_readers, run, set_password

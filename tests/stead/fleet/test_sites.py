@@ -8,7 +8,7 @@ import pytest
 
 from stead.fleet.implied.complete import Completion
 from supervisor.base import clock
-from supervisor.features.fleet.verdict import listeners, site_checks
+from supervisor.health import listeners, site_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet

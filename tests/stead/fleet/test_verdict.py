@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
-from supervisor.features.fleet.core.entrances import Entrances
-from supervisor.features.fleet.fleet_view import read_view
-from supervisor.features.fleet.verdict import listeners, status
-from supervisor.features.fleet.verdict.checker import Checker
-from supervisor.features.fleet.verdict.core.evidence import CheckReport
-from supervisor.features.fleet.verdict.listeners import Listeners
+from supervisor.fleet.core.entrances import Entrances
+from supervisor.fleet.fleet_view import read_view
+from supervisor.health import listeners, status
+from supervisor.health.checker import Checker
+from supervisor.health.core.evidence import CheckReport
+from supervisor.health.listeners import Listeners
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir

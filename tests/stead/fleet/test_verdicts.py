@@ -6,7 +6,7 @@ import pytest
 
 from stead.fleet.refusals import refuse_all
 from stead.fleet.verdicts import BATCH_BYTES, find_invalid_groups, split_by_size
-from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
+from supervisor.fleet.planning_messages import GroupDraft, GroupVerdict
 from tests.support.explanations import raises_explained
 
 HALF = BATCH_BYTES // 2

@@ -10,7 +10,7 @@ from stead.hosts.authority_change import (
     choose_action,
     find_affected_names,
 )
-from supervisor.features.certificates.messages import CertificateRow
+from supervisor.certificates.messages import CertificateRow
 
 OWN_DOMAIN, OTHER_PROJECTS_DOMAIN = (
     AffectedNames(existing=("shop.test",)),

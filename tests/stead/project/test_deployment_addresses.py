@@ -5,7 +5,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from stead.project.health import confirmation, examination
-from supervisor.features.certificates.messages import CertificateRow
+from supervisor.certificates.messages import CertificateRow
 from tests.support.projects.project_files import parse_project
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stead.project.tls_key_rules import choose_hosts, list_certificate_names
-from supervisor.features.certificates.messages import CertificateUser
+from supervisor.certificates.messages import CertificateUser
 
 ISOLATED = CertificateUser(group="api.default", members=["b", "c"], is_isolated=True)
 NOT_ISOLATED = CertificateUser(group="blog.default", members=["d"], is_isolated=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from steadlib.errors import FormatError
-from supervisor.features.certificates.core.documents import normalize_domain_name
+from supervisor.certificates.core.documents import normalize_domain_name
 from supervisor.model.groups.web_table import parse_domain
 
 for_each_parser = pytest.mark.parametrize(

@@ -22,9 +22,9 @@ from hart.root import Root
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from supervisor.api.commands import table
 from supervisor.base import clock
+from supervisor.certificates.core import documents
+from supervisor.certificates.core.documents import Authority, CertificateRequest, Stage
 from supervisor.cluster.rollout.core.document import Mode, key_of
-from supervisor.features.certificates.core import documents
-from supervisor.features.certificates.core.documents import Authority, CertificateRequest, Stage
 from supervisor.features.restore.driver import RestoreDriver
 from supervisor.gossip.concurrency.lineage import decode_fields, parse_version
 from supervisor.gossip.keys.identity import MemberKey

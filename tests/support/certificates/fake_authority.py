@@ -10,7 +10,7 @@ from typing import Any
 from hart.root import Root
 from steadlib.messages import from_plain, to_plain
 from supervisor.base import clock
-from supervisor.features.certificates.core.order_messages import OrderEvent, OrderRequest
+from supervisor.certificates.core.order_messages import OrderEvent, OrderRequest
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor
 
 NAME, TOKEN = "www.example.com", "abcdefghijklmnopqrstuvwxyz"

@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import patch
 from urllib.parse import parse_qsl, urlsplit
 
-from supervisor.features.certificates.dns_providers import cloudflare
+from supervisor.certificates.dns_providers import cloudflare
 
 TOKEN = "token-of-the-tests-0123456789abcdefghijk"
 ZONE = {"id": "a" * 32, "name": "example.com", "status": "active", "name_servers": ["127.0.0.1"]}

@@ -22,7 +22,7 @@ import dns.rdatatype
 import dns.rrset
 import dns.tsigkeyring
 
-from supervisor.features.certificates.dns_providers import visibility
+from supervisor.certificates.dns_providers import visibility
 
 ZONE = "example.com."
 SOA = "ns.example.com. ops.example.com. 1 3600 600 86400 60"

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from supervisor.features.certificates.pem import new_key
+from supervisor.certificates.pem import new_key
 from tests.support.build_cache import build_once
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stead.fleet.ring import RingState
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.messages import FleetHost, FleetState
-from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.fleet.messages import FleetHost, FleetState
+from supervisor.fleet.planning_messages import GroupFacts, RingFacts
 
 MEMBER_IDS = {"me@web": "a" * 32, "me@db": "b" * 32}
 

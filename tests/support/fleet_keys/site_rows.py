@@ -6,7 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
-from supervisor.features.certificates.core.order_messages import OrderEvent, OrderFailure
+from supervisor.certificates.core.order_messages import OrderEvent, OrderFailure
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 from tests.support.fleet_keys.row import A_FLAG, Meaningless, Row
 from tests.support.fleet_keys.simulated_stage import command, reload

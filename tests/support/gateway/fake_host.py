@@ -30,10 +30,9 @@ from supervisor.cluster.rollout.proposer import Proposer
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.events.recorder import Recorder
 from supervisor.features.firewall.driver import Firewall
-from supervisor.features.fleet.data.keeper import DataKeeper
-from supervisor.features.fleet.verdict.depot_checks import DepotCheck
 from supervisor.features.metrics.sampler import Sampler
 from supervisor.features.private_network.tunnel import Tunnel
+from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.gossip.engine.core.node import Node
 from supervisor.gossip.keys.identity import MemberKey, announce
 from supervisor.gossip.keys.keyring import UDP, Keyring
@@ -42,6 +41,7 @@ from supervisor.gossip.messages import Address, MemberHealth, MemberId
 from supervisor.gossip.presets import LOCAL
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
+from supervisor.health.depot_checks import DepotCheck
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.census import Census, GroupMember, Sys

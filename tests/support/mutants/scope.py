@@ -14,8 +14,8 @@ SOURCES = (
     "supervisor/gossip/records/records.py",
     "supervisor/gossip/concurrency/*.py",
     # Fleet convergence
-    "supervisor/features/fleet/core/*.py",
-    "supervisor/features/fleet/secrets/rules.py",
+    "supervisor/fleet/core/*.py",
+    "supervisor/fleet/secrets/rules.py",
     # Signature checks
     "hart/artifact.py",
     "hart/evidence/bundle.py",
@@ -41,7 +41,7 @@ TESTS = (
     "tests/supervisor/gossip/records",
     "tests/supervisor/gossip/concurrency",
     "tests/supervisor/ring/test_displaced_writes.py",
-    "tests/supervisor/features/fleet",
+    "tests/supervisor/fleet",
     "tests/hart/test_artifact.py",
     "tests/hart/archive/test_blocks.py",
     "tests/hart/evidence",

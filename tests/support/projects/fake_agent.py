@@ -20,8 +20,8 @@ from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus, Inventory, Package
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
-from supervisor.features.certificates import messages
-from supervisor.features.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
+from supervisor.certificates import messages
+from supervisor.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
 from supervisor.model.messages import config, deploy, ring, supervisor
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.reverse_proxy import PROXY_PACKAGE, SiteResponse

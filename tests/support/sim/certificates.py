@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from random import Random
 
-from supervisor.features.certificates.core import schedule
-from supervisor.features.certificates.core.schedule import (
+from supervisor.certificates.core import schedule
+from supervisor.certificates.core.schedule import (
     CertificateRequest,
     DomainState,
     ProblemKind,

@@ -1,6 +1,6 @@
 """The record, in a group's rollout document, of the last step that a fleet file took in the group.
 
-A step is one group's part in a change of the fleet (see features/fleet/core/change.py). Every later
+A step is one group's part in a change of the fleet (see fleet/core/change.py). Every later
 rollout of the group inherits the mark, so the step's result outlasts the history of rollouts.
 
 A mark also changes who follows the group's rollouts. The versions of such a group's configuration

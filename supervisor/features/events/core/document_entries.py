@@ -9,8 +9,8 @@ from supervisor.base.text import shorten_line
 from supervisor.cluster.rollout.core.document import Mode, Rollout, is_default_reason
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
-from supervisor.features.fleet.messages import FleetRevision
-from supervisor.features.fleet_summary.groups import shorten_release
+from supervisor.fleet.messages import FleetRevision
+from supervisor.health.summaries.groups import shorten_release
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind

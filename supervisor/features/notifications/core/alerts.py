@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from supervisor.features.notifications.core.events import Event, EventKind, format_utc_timestamp
 from supervisor.features.notifications.core.incident_rules import GroupBy, IncidentRules
-from supervisor.features.symptoms.core.incidents import Incident
+from supervisor.health.symptoms.core.incidents import Incident
 from supervisor.model.symptom import IncidentKind, Symptom, build_incident_key
 
 MAX_NAMES_LISTED: Final = 50  # The maximum number of names listed in a notification's details.

@@ -16,8 +16,8 @@ from depot.messages import PipelineChannel, PipelineRelease
 from hart.ident import Ident
 from hart.version import ident_key
 from steadlib.listing import summarize_names
-from supervisor.features.fleet_summary.overview import ServiceLine, get_status_level
 from supervisor.features.pipeline.messages import Placement, RunningRelease
+from supervisor.health.summaries.overview import ServiceLine, get_status_level
 from supervisor.model.groups.census import Census
 
 

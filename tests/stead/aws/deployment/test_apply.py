@@ -26,7 +26,7 @@ from steadlib.errors import (
     ServiceError,
     UnavailableError,
 )
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredService
+from supervisor.fleet.core.declaration import Declaration, DeclaredService
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from tests.stead.aws.deployment.commands import apply, ring_step, write_release
 from tests.stead.aws.deployment.files import BALANCER, FILE, WORKER, parse

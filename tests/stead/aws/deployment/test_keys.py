@@ -12,7 +12,7 @@ from stead.aws.deployment.teardown import tear_down
 from stead.fleet.ssh.connections import Connections
 from steadlib.errors import EXIT_DIFFERS, SteadError, UnavailableError
 from steadlib.messages import to_plain
-from supervisor.features.fleet.messages import FleetRevision, FleetStatus
+from supervisor.fleet.messages import FleetRevision, FleetStatus
 from tests.stead.aws.deployment.commands import apply, ring_step
 from tests.stead.aws.deployment.files import parse
 from tests.support.aws.account.fixtures import account, aws, aws_proxy

@@ -4,7 +4,7 @@ import pytest
 
 from stead.fleet.cli.rollback import choose_target, with_hosts
 from stead.fleet.fleet_file import parse_fleet_file
-from supervisor.features.fleet.core.state import Checkout, FleetRevision
+from supervisor.fleet.core.state import Checkout, FleetRevision
 from tests.support.errors import raises_error
 
 

@@ -9,7 +9,7 @@ from builder.steps.assemble import write_files
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
 from steadlib.errors import BuildError
-from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration import Declaration
 
 FLEET = """
 [fleet]

@@ -10,7 +10,7 @@ from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
 from stead.fleet.records import DeployerKey, Records
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.core.declaration import Build, Declaration
+from supervisor.fleet.core.declaration import Build, Declaration
 
 LOCK = "package-lock.json"
 FIRST, SECOND = "shop/api/1/20260101000000", "shop/api/1/20260101000001"

@@ -12,7 +12,7 @@ from stead.fleet.packages.sources import Sources, read_sources
 from stead.fleet.plan_source import PlanSource
 from stead.hosts.plan_questions import require_answers
 from steadlib.errors import ConflictError
-from supervisor.features.fleet.core.declaration import Build
+from supervisor.fleet.core.declaration import Build
 from tests.support.errors import raises_error
 
 TARGET = "x86_64-linux"

@@ -14,9 +14,9 @@ from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.plan import plan_secrets
 from stead.fleet.secrets.rotation import list_next_readers
 from steadlib.errors import DeniedError, UnavailableError
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.messages import FleetHost, FleetState
-from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts, SecretFacts
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.messages import FleetHost, FleetState
+from supervisor.fleet.planning_messages import GroupFacts, RingFacts, SecretFacts
 
 WEB, DB = "web.default", "db.default"
 SERVICES = """

@@ -2,7 +2,7 @@ import pytest
 
 from stead.fleet.ssh.databases import choose_bind
 from steadlib.errors import NotFoundError, UsageError
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredService
+from supervisor.fleet.core.declaration import Declaration, DeclaredService
 
 
 def declare(**binds):

@@ -2,9 +2,9 @@
 
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.ssh.depot_host import choose_depot_host, list_anonymous_hosts
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.features.fleet.core.state import FleetHost, HostSystem
-from supervisor.features.fleet.messages import FleetState
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.fleet.core.state import FleetHost, HostSystem
+from supervisor.fleet.messages import FleetState
 
 PLAN, IDENT = {"plan": "./api"}, {"ident": "t/api"}
 SHARED_B = Declaration(depot_host="me@b")

@@ -10,9 +10,9 @@ from stead.fleet.ssh.network_plan import NetworkPlan, choose_first_movers, list_
 from stead.hosts import network_rules
 from stead.project.configuration.project_file import NAME_PATTERN
 from steadlib.errors import FormatError
-from supervisor.features.fleet.core.declaration import ConfigScope, DeclaredService, Protection
-from supervisor.features.fleet.planning_messages import GroupFacts
 from supervisor.features.private_network.rules import NetworkConfig, TunnelStatus
+from supervisor.fleet.core.declaration import ConfigScope, DeclaredService, Protection
+from supervisor.fleet.planning_messages import GroupFacts
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP
 from tests.support.fleet.ring_states import MEMBER_IDS, build_state

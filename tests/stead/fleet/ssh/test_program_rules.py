@@ -7,7 +7,7 @@ from hart.ident import Ident
 from stead.bundle.parts import PROXY, TUNNEL
 from stead.fleet.fleet_file import ServiceEntry, parse_fleet_file
 from stead.fleet.ssh.program_rules import are_needs_met, choose_needs, list_outdated_hosts
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.planning_messages import GroupFacts
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.spec.spec import ServiceSpec
 from tests.support.fleet.ring_states import MEMBER_IDS, build_state

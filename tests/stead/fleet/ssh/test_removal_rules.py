@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from stead.fleet.ssh.removal_rules import list_leaving_hosts
-from supervisor.features.fleet.core.declaration import Declaration
-from supervisor.features.fleet.core.state import Convergence, FleetService
-from supervisor.features.fleet.planning_messages import GroupFacts
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.state import Convergence, FleetService
+from supervisor.fleet.planning_messages import GroupFacts
 from supervisor.model.private_network import NETWORK_GROUP
 from tests.support.fleet_planning import GROUP, build_ring_state
 

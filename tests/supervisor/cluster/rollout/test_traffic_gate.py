@@ -14,7 +14,7 @@ from hart.root import Root
 from supervisor.base.part import FunctionPart
 from supervisor.cluster.rollout import traffic_gate
 from supervisor.features.projects.messages import CheckProject
-from supervisor.features.symptoms.symptom_watch import SymptomWatch
+from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.traffic.error_counter import Increase
 from supervisor.model.traffic.responses import GroupCounters, SplitResponses
 from supervisor.model.verdict import Level

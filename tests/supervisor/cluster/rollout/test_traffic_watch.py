@@ -9,7 +9,7 @@ requests. With `overlap`, both releases run side by side on a host.
 import pytest
 
 from supervisor.cluster.rollout.member import LocalMember
-from supervisor.features.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
+from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
 from supervisor.model.verdict import Level
 from tests.support.sim.fleet.traffic import visited_site
 

@@ -24,8 +24,8 @@ from steadlib.linux.service_user import list_service_users
 from steadlib.messages import to_plain
 from supervisor.features.firewall.core.rejections import ENTRIES_MAX, list_sets, parse_key
 from supervisor.features.firewall.table import Table, find_nft
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, Protection
-from supervisor.features.fleet.core.depot_access import DEPOT_PORT
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost, Protection
+from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.groups.exposure import Rejection
 from tests.support.fleet.namespaces import Network, find_namespace_obstacle, ip, network
 from tests.support.network_isolation import CLONE_NEWNET, LIBC

@@ -12,7 +12,7 @@ import pytest
 
 from hart.root import Root
 from supervisor.features.notifications import notifier
-from supervisor.features.symptoms.core import incidents
+from supervisor.health.symptoms.core import incidents
 from supervisor.model.symptom import IncidentKind
 from tests.support import forked
 from tests.support.ports import free_port

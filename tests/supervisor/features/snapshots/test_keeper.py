@@ -16,8 +16,8 @@ from supervisor.cluster.rollout.channel_poller import ChannelPoller
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.snapshots.content import decrypt, encrypt
 from supervisor.features.snapshots.keeper import SnapshotKeeper
-from supervisor.features.symptoms.symptom_watch import SymptomWatch
 from supervisor.gossip.keys.identity import MemberKey
+from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.secrets import sealed
 from supervisor.ring.member import Ring
 from tests.support.sim.fleet.snapshots import (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from supervisor.features.snapshots import role_key
+from supervisor.fleet import role_key
 from tests.support.sim.fleet.aws import SNAPSHOT_URL
 from tests.support.sim.fleet.fleet import simulated_fleet
 

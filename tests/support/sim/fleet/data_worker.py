@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError
 from supervisor.base import clock
 from supervisor.base.control.client import ignore
-from supervisor.features.fleet.data import backups, handlers, handover, service_data, standby_log
+from supervisor.fleet.data import backups, handlers, handover, service_data, standby_log
 from supervisor.model.backups import log_requests, tasks
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from tests.support.sim.fleet.patches import get_loop

@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, SteadError, UnavailableError
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredService
+from supervisor.fleet.core.declaration import Declaration, DeclaredService
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.administrators import Administrators
 from tests.support.sim.fleet.checkers import Rule, ViolationError, check_rest

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from hart.toml import dumps
 from steadlib.messages import to_plain
-from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.features.fleet.messages import GetFleet
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
+from supervisor.fleet.messages import GetFleet
 
 # A process crashes at its start if its spec has this setting.
 FATAL_INTERVAL_S = 13

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from hart.toml import dumps
-from supervisor.features.symptoms import host_watch
-from supervisor.features.symptoms.core.host_problems import describe_low_disk
+from supervisor.health.symptoms import host_watch
+from supervisor.health.symptoms.core.host_problems import describe_low_disk
 from tests.support.sim.fleet import patches
 from tests.support.sim.fleet.data_worker import LOCATION, get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet

@@ -13,8 +13,8 @@ from dataclasses import replace
 from hart.keys.format import parse_key
 from hart.toml import dumps
 from steadlib.errors import NotFoundError
-from supervisor.features.fleet.core.comparison import read_table
-from supervisor.features.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.comparison import read_table
+from supervisor.fleet.core.declaration import parse_spec
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME

@@ -10,7 +10,7 @@ import pytest
 import stead
 from stead.fleet.ring import Ring
 from supervisor.api.commands.configuration.config_secret import name_secret_in_use
-from supervisor.features.fleet.messages import PublishFleet
+from supervisor.fleet.messages import PublishFleet
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet.change_outcomes import VALIDATING_HOOKS
 from tests.support.sim.fleet.commands import run

@@ -6,7 +6,7 @@ The specs reach the hosts as usual, but nothing enforces them. The lab tests tha
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from supervisor.features.fleet.verdict import protection_checks
+from supervisor.health import protection_checks
 from supervisor.service.role_credentials import RoleCredentials
 
 

@@ -29,13 +29,13 @@ from supervisor.base import clock, exit_watchdog
 from supervisor.base.journal.writer import Journal
 from supervisor.base.part import HostPart
 from supervisor.features.clouds.aws import cloud
-from supervisor.features.fleet import rebooter
-from supervisor.features.fleet.data import observer
-from supervisor.features.fleet.verdict import listeners
 from supervisor.features.metrics.sampler import Sampler
-from supervisor.features.symptoms.host_watch import HostWatch
+from supervisor.fleet import rebooter
+from supervisor.fleet.data import observer
 from supervisor.gossip.keys import identity
 from supervisor.gossip.presets import PRESETS
+from supervisor.health import listeners
+from supervisor.health.symptoms.host_watch import HostWatch
 from supervisor.holder.client.connection import HolderClient
 from supervisor.ring import own_address
 from supervisor.ring.addresses import Network

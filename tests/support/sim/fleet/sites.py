@@ -9,11 +9,11 @@ from unittest.mock import AsyncMock, patch
 from stead.hosts import certificates
 from steadlib.messages import from_plain
 from supervisor.base import clock
+from supervisor.certificates import replacement
+from supervisor.certificates.core.order_messages import OrderEvent
+from supervisor.certificates.keeper import CertificateKeeper
+from supervisor.certificates.pem import new_key
 from supervisor.cluster.rollout import traffic_gate
-from supervisor.features.certificates import replacement
-from supervisor.features.certificates.core.order_messages import OrderEvent
-from supervisor.features.certificates.keeper import CertificateKeeper
-from supervisor.features.certificates.pem import new_key
 from supervisor.model.reverse_proxy import PROXY_PACKAGE, WEB_SERVER, SiteResponse
 from supervisor.model.template_rendering.rendering import get_proxy_routes
 from supervisor.service import site_probe

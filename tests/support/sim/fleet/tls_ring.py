@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from steadlib.errors import DeniedError
 from steadlib.messages import from_plain
 from supervisor.base import clock
-from supervisor.features.certificates.certificate_watch import check_certificates
-from supervisor.features.certificates.core.order_messages import OrderEvent
+from supervisor.certificates.certificate_watch import check_certificates
+from supervisor.certificates.core.order_messages import OrderEvent
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 

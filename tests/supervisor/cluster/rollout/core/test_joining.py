@@ -25,7 +25,7 @@ from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result,
 from supervisor.cluster.rollout.core.joining import choose_first_state
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
-from supervisor.features.symptoms.symptom_watch import SymptomWatch
+from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.storage.announced_services import announce

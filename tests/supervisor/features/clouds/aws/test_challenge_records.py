@@ -8,11 +8,11 @@ import boto3
 import pytest
 
 from steadlib.errors import ConflictError, DeniedError, NotFoundError, UnavailableError
-from supervisor.features.certificates.dns_providers.challenge_record import (
+from supervisor.certificates.dns_providers.challenge_record import (
     challenge_record,
     open_provider,
 )
-from supervisor.features.certificates.dns_providers.table import build_settings
+from supervisor.certificates.dns_providers.table import build_settings
 from supervisor.features.clouds.aws import txt_records
 from tests.support.aws.fake_aws import query_error
 

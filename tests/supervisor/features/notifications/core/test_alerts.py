@@ -37,7 +37,7 @@ from supervisor.features.notifications.core.incident_rules import (
     validate_silence,
 )
 from supervisor.features.notifications.message import describe_event
-from supervisor.features.symptoms.core.incidents import build_lost_host_symptom, update_incidents
+from supervisor.health.symptoms.core.incidents import build_lost_host_symptom, update_incidents
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import IncidentKind, Symptom
 

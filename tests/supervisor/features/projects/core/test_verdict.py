@@ -15,8 +15,8 @@ from supervisor.features.notifications.core.incident_rules import DEFAULT_RULES,
 from supervisor.features.projects.checks import group_by_cause, judge_project
 from supervisor.features.projects.core.verdict import ProjectView, link_causes, list_checks
 from supervisor.features.projects.record import Deployment, Member, Record
-from supervisor.features.symptoms.core import findings
-from supervisor.features.symptoms.core.incidents import update_incidents
+from supervisor.health.symptoms.core import findings
+from supervisor.health.symptoms.core.incidents import update_incidents
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import IncidentKind as Kind

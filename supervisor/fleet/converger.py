@@ -1,0 +1,340 @@
+"""Follow the fleet's declaration on this host, and report the result to the ring.
+
+The converger gives the host its origin keys, users and depot. It then lets a driver act once for
+each service, which loads, adopts, watches or unloads it. It repeats this *pass* when the
+declaration, a rollout or a spec changes, and polls while a service is pending.
+
+- The host runs the services of the roles that the file gives it, and of those that it *claims* with
+  `--role` or an EC2 tag.
+- A *change* is the set of rollouts for one edit of the file. It *retains* the removed services
+  until all of them have succeeded.
+- The host's *memory* on disk has the *ancestry* of the last revision that it has followed: the IDs
+  of that revision and of those that it builds on. If the declaration is one of the older ones, or
+  is unreadable, the converger changes nothing and reports the problem.
+- A *rejection* is a host's report that a new spec has failed. Only a declaration that Stead 0.4.0
+  has written, in format 1, has them.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Mapping, Sequence
+from math import inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from hart.installed.c_library import get_host_glibc
+from hart.target import host_target
+from steadlib import about
+from steadlib.errors import ConflictError, InputError, SteadError, with_next
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.base.text import shorten_line
+from supervisor.fleet import permits
+from supervisor.fleet.core import reports
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.document import FORMAT, Document, pack, read_document
+from supervisor.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
+from supervisor.fleet.core.reports import Report
+from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.core.statuses import REASON_MAX
+from supervisor.fleet.core.validation import SUBJECT
+from supervisor.fleet.data.keeper import DataKeeper
+from supervisor.fleet.declared_services import DeclaredServices
+from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.host_setup import HostSetup
+from supervisor.fleet.installation import RETRY_S
+from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.messages import Convergence, FleetService
+from supervisor.fleet.service_driver import ServiceDriver
+from supervisor.fleet.service_observer import is_awaiting_step
+from supervisor.gossip.change_log import ChangeReader
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.role_names import validate_role
+from supervisor.model.spec.spec import ServiceGroup
+
+POLL_S: Final = 0.5  # The interval between passes while a service is converging.
+# The records that can change the state of a service: rollouts, configurations and rejections.
+WATCHED_KEYS: Final = ("/change", "/config", REJECTIONS_FACT, REJECTIONS_KEY)
+REWORD_S: Final = 5.0  # The minimum interval between reports that differ only in their reasons.
+REWORD_PER_HOST_S: Final = 0.1  # This limits a large ring to ten such reports per second.
+NFT_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+
+
+class Converger(HostPart):
+    """The component that loads, changes and unloads the services of this host's roles."""
+
+    name = "fleet"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.memory = MemoryFile(host)
+        # A forgotten option or an unreadable tag must not unload anything.
+        self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
+        self._system = HostSystem(
+            build=about.build(),
+            target=str(host_target()),
+            glibc=get_host_glibc() or "",
+            uses_depot_token=True,
+        )
+        self.report = self._begin_report()
+        self._facts = self._encode_facts()
+        self._reported_at = -inf
+        self._drivers: dict[str, ServiceDriver] = {}
+        self._record_changes = ChangeReader[str]()
+        self._inputs: object = None  # The inputs of the last pass.
+        self._setup = HostSetup(host, self.memory)
+        self.declared = DeclaredServices(host, self.memory, self._is_awaiting_step)
+        host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
+
+    def facts(self) -> Mapping[str, bytes]:
+        return self._facts
+
+    @property
+    def has_pending_change(self) -> bool:
+        """Whether a change has yet to succeed, so that its removals must wait."""
+        try:
+            return FleetView(self._host, read_document(self._host.records)).has_pending_change
+        except InputError:
+            return True
+
+    def _is_awaiting_step(self, group: ServiceGroup) -> bool:
+        """Return whether a rollout is about to decide how a group's first member starts."""
+        try:
+            return is_awaiting_step(FleetView(self._host, read_document(self._host.records)), group)
+        except InputError:
+            return False
+
+    def claim_roles(self, roles: Sequence[str]) -> None:
+        """Claim the roles in an instance's tag, unless `--role` is set."""
+        for role in roles:
+            validate_role(role)
+        if roles and not self._host.settings.roles:
+            self._claimed_roles = tuple(sorted(set(roles)))
+            self._host.sync.notify_services_soon()
+
+    @property
+    def has_volume(self) -> bool:
+        return self._read_declaration().count_volumes(self._claimed_roles) > 0
+
+    def count_volumes(self, service: str) -> int:
+        declaration = self._read_declaration()
+        declared = declaration.services.get(service)
+        return declaration.count_volumes(declared.roles) if declared is not None else 0
+
+    def _read_declaration(self) -> Declaration:
+        try:
+            return read_document(self._host.records).content.declaration
+        except InputError:
+            return Declaration()
+
+    def get_launch_conditions(self) -> dict[str, bool]:
+        """Return what a new cloud instance needs before it enters service, and if it has it.
+
+        For example, `{SUBJECT: True, "web": False}` means that the host follows the declaration,
+        but has yet to load `web`. The caller adds that each loaded service must be serving.
+        """
+        host, report = self._host, self.report
+        if not self._claimed_roles and not report.services:
+            return {}
+        if report.problem or host.sync.waiting_reason or not host.sync.is_initial_sync_complete:
+            return {SUBJECT: False}
+        try:
+            content = read_document(host.records).content
+        except SteadError:
+            return {SUBJECT: False}
+        if not content.id:
+            # Nothing was applied yet. If the ring has snapshots and still no declaration, it is
+            # new, and the host may enter service without services to await the first apply.
+            is_new_ring = host.settings.ring_snapshot and not host.ring.is_alone
+            return {"a ring without a declaration": True} if is_new_ring else {}
+        declaration = content.declaration
+        roles = declaration.list_roles(host.sys.member_id, self._claimed_roles)
+        services = declaration.list_services(roles)
+        if not services and declaration.roles.keys().isdisjoint(roles):
+            # The file has nothing for this host's roles. A stack creates a new role before the
+            # apply that declares it, and may wait until its hosts are in service.
+            is_new_role = host.settings.role_key and not host.ring.is_alone
+            return {"a role without services": True} if is_new_role else {}
+        missing = {name: False for name in services if name not in host.services}
+        return {SUBJECT: report.revision_id == content.id, **missing}
+
+    async def run(self) -> None:
+        host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
+        retry_at = 0.0
+        while not host.shutdown_reason:
+            changes.consume_if_due()
+            may_act = host.sync.is_initial_sync_complete and not host.sync.waiting_reason
+            if may_act and (self._has_news() or clock.now() >= retry_at):
+                report = await self._run_pass()
+                self._publish(report)
+                retry_at = clock.now() + self._choose_pause(report)
+            await changes.wait_until_due(retry_at if may_act else None)
+
+    async def check_setup(self) -> None:
+        """Cause a pass if someone has deleted a key or a user that the declaration has added."""
+        if await self._setup.notice_losses():
+            self._inputs = None
+            self._host.sync.notify_services_soon()
+
+    def _has_news(self) -> bool:
+        """Return whether anything that a pass depends on has changed since the last call."""
+        host = self._host
+        if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
+            return self._claimed_roles != self.report.claimed_roles
+        specs = [
+            (service.spec, service.is_unloading, service.records.current.pin, service.release)
+            for service in host.services.values()
+        ]
+        data = [
+            (service.preparation.data_obstacle, host.parts[DataKeeper].describe_migration(name))
+            for name, service in host.services.items()
+        ]
+        awaiting = [name for name, service in host.services.items() if service.is_awaiting_way]
+        inputs = (
+            record,
+            specs,
+            awaiting,
+            data,
+            host.spec_errors,
+            host.ring.lock.trust,
+            self._claimed_roles,
+        )
+        previous, self._inputs = self._inputs, inputs
+        keys = self._record_changes.read_changed_keys(host.records.changes)
+        if keys is None or inputs != previous:  # None means that any record may have changed.
+            return True
+        return any(key.endswith(WATCHED_KEYS) for key in keys)
+
+    def _choose_pause(self, report: Report) -> float:
+        """Return the seconds until the next pass, if no news comes first."""
+        services = report.services.values()
+        if any(service.state is Convergence.PENDING for service in services):
+            return POLL_S
+        is_failing = any(service.state is Convergence.FAILED for service in services)
+        is_unpublished = report != self.report  # `_publish` has delayed it.
+        return RETRY_S / 2 if is_failing or report.problem or is_unpublished else inf
+
+    def _begin_report(self) -> Report:
+        return Report(format=FORMAT, claimed_roles=self._claimed_roles, system=self._system)
+
+    async def _run_pass(self) -> Report:
+        """Follow the declaration once, and return the report. It has any error as its `problem`."""
+        report = self._begin_report()
+        try:
+            document = read_document(self._host.records)
+            if self.memory.current.is_ahead_of(document.content):
+                cause = f"is older than revision {self.memory.current.revision} of this host"
+                raise ConflictError(SUBJECT, cause, next="apply the fleet file again")
+            if document.content.id:
+                return await self._follow(document)
+        except SteadError as error:
+            problem = shorten_line(with_next(error), REASON_MAX)
+            report = replace(report, revision=self.memory.current.revision, problem=problem)
+        for driver in self._drivers.values():
+            driver.end_tasks()
+        return report
+
+    async def _follow(self, document: Document) -> Report:
+        host, content, claimed_roles = self._host, document.content, self._claimed_roles
+        roles = content.declaration.list_roles(host.sys.member_id, claimed_roles)
+        self._retire_hosts(content.declaration)
+        await self._setup.update(FleetView(host, document), has_role=bool(roles))
+        permits.collect(host, content)
+        view = FleetView(host, document)
+        assigned = view.list_own_services(replace(self.memory.current, claimed_roles=claimed_roles))
+        if content.ancestry != self.memory.current.ancestry:
+            host.sync.notify_services_soon()  # The revision's changes may begin now.
+        self.memory.save(
+            revision=document.revision,
+            ancestry=content.ancestry,
+            claimed_roles=claimed_roles,
+            rejections=self._list_rejections(view, assigned),
+        )
+        return Report(
+            format=FORMAT,
+            system=self._system,
+            has_nft=shutil.which("nft", path=NFT_PATH) is not None,
+            revision=document.revision,
+            revision_id=content.id,
+            claimed_roles=claimed_roles,
+            services=self._drive_services(view, assigned),
+        )
+
+    def _list_rejections(self, view: FleetView, assigned: set[str]) -> dict[str, str]:
+        """Repeat the rejections of format 1, so that they outlive the host that has failed."""
+        changes = view.document.spec_changes or {}
+        known = self.memory.current.rejections | {
+            changes[name].id: reason for name, reason in view.states.rejections.items()
+        }
+        change_ids = (change.id for name, change in changes.items() if name in assigned)
+        return {change_id: known[change_id] for change_id in change_ids if change_id in known}
+
+    def _retire_hosts(self, declaration: Declaration) -> None:
+        """Drop the lost hosts that have left the file from the groups, unless they claim a role."""
+        host = self._host
+        retired = tuple(
+            member
+            for member in map(bytes.fromhex, declaration.former_hosts)
+            if not (reports.read_report(host.records, member) or Report()).claimed_roles
+        )
+        if retired != self.memory.current.retired_hosts:
+            self.memory.save(retired_hosts=retired)
+            host.sync.set_retired(frozenset(retired))
+            host.sync.notify_services_soon()
+
+    def _drive_services(self, view: FleetView, assigned: set[str]) -> dict[str, FleetService]:
+        """Let each service's driver act once. A driver without a status is no longer needed."""
+        statuses = {}
+        for name in sorted({*assigned, *self.memory.current.services, *self._drivers}):
+            if name not in self._drivers:
+                self._drivers[name] = ServiceDriver(self._host, name, self.memory)
+            if (service := self._host.services.get(name)) is not None:
+                self.declared.complete_switch(service, "completing an interrupted update")
+            if (status := self._drivers[name].step(view, assigned)) is None:
+                del self._drivers[name]
+            else:
+                statuses[name] = status
+        return statuses
+
+    def _publish(self, report: Report) -> None:
+        """Publish the report: at once if a state has changed, and less often if only a text has."""
+        host = self._host
+        interval_s = max(REWORD_S, REWORD_PER_HOST_S * host.ring.members.live_count)
+        is_due = clock.now() >= self._reported_at + interval_s
+        if is_due or _strip_reasons(report) != _strip_reasons(self.report):
+            self._log_problems(report)
+            self.report = report
+        if (facts := self._encode_facts()) != self._facts:
+            self._facts, self._reported_at = facts, clock.now()
+            host.ring.publish()
+            host.changed.notify_all()
+
+    def _log_problems(self, report: Report) -> None:
+        journal = self._host.journal
+        if report.problem and report.problem != self.report.problem:
+            journal.write("spec", "fleet", report.problem, level="warning")
+        before = _strip_reasons(self.report).services
+        for name, status in _strip_reasons(report).services.items():
+            is_problem = status.is_blocked or status.state in (
+                Convergence.FAILED,
+                Convergence.MANUAL,
+            )
+            if is_problem and status != before.get(name):
+                journal.write("spec", name, report.services[name].reason, level="warning")
+
+    def _encode_facts(self) -> dict[str, bytes]:
+        facts = {reports.REPORT_FACT: pack(self.report)}
+        if rejections := self.memory.current.rejections:
+            facts[REJECTIONS_FACT] = pack(rejections)
+        return facts
+
+
+def _strip_reasons(report: Report) -> Report:
+    services = {name: replace(status, reason="") for name, status in report.services.items()}
+    return replace(report, services=services)

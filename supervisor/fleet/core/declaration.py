@@ -1,0 +1,274 @@
+"""The declaration of a fleet: which services run on the hosts of which roles.
+
+A *declaration* is the parsed form of fleet.toml that `stead apply` publishes to the ring. Every
+host reads it, and runs the services of its own roles:
+
+    [hosts] web1 = ["app"]           hosts["web1"] = DeclaredHost(("app",), member_id)
+    [service.shop] roles = ["app"]   services["shop"] = DeclaredService(spec, ("app",))
+
+It also carries what the next apply must remember, such as builds and chosen ports. The values of
+configurations and secrets are stored in separate documents, to which it only refers.
+"""
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from msgspec import Struct
+
+from hart.ident import Ident
+from steadlib.limits import SERVICES_MAX
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.model.secrets.versions import name_version, split_name
+from supervisor.model.spec.spec import ServiceSpec
+
+REBOOT_WINDOW_S: Final = 7200.0
+
+
+@lru_cache(maxsize=2 * SERVICES_MAX)
+def parse_spec(text: str) -> ServiceSpec:
+    return ServiceSpec.parse(text, thing="a declared service")
+
+
+# This rises when the same file gets another meaning. Stead 0.5.0 has version 0.
+DEFAULTS_VERSION: Final = 1
+
+
+def is_same_package(spec: str, other_spec: str) -> bool:
+    return parse_spec(spec).ident.family == parse_spec(other_spec).ident.family
+
+
+class DeclaredService(Struct, frozen=True, omit_defaults=True):
+    spec: str  # The text of a spec file.
+    roles: tuple[str, ...]
+
+    def parse(self) -> ServiceSpec:
+        return parse_spec(self.spec)
+
+
+class DeclaredHost(Struct, frozen=True, omit_defaults=True):
+    roles: tuple[str, ...]
+    member_id: str = ""  # Empty until `stead apply` has identified the host.
+
+
+class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The hosts that should vote on a group's leader. core/electors.py has the rules."""
+
+    roles: tuple[str, ...]
+    members: tuple[str, ...]  # Member IDs.
+    # Whether they were chosen among AWS instances that the file does not list. Replacing such an
+    # elector with another instance is then no difference from the file.
+    are_instances: bool = False
+    base_version: int = 0  # The version of the electorate to which the file was applied, if any.
+    is_base_unused: bool = False  # Whether the service had no leader then, so nobody had a lease.
+    third_voter: str = ""  # The member that votes without the roles, because only two have them.
+
+
+class ConfigScope(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The keys of a group's configuration that the file owns."""
+
+    # Whether the file has a [config] table for the group, or None if an older Stead has applied it.
+    has_table: bool | None = False
+    kept: tuple[tuple[str, ...], ...] = ()  # The paths of the keys in [keep].
+    secret_keys: tuple[str, ...] = ()
+    implied_keys: tuple[tuple[str, ...], ...] = ()  # The paths of the keys that Stead derives.
+
+
+class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the hosts need to know about a site. Its routes are in its configuration."""
+
+    domains: tuple[str, ...] = ()  # These need certificates.
+    checks_home_page: bool = True
+    # Whether it has `allow-from`. The proxy is then updated first, so the site is never open.
+    is_restricted: bool = False
+
+
+class ServiceChoices(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The names and the port that `stead apply` has chosen for a service.
+
+    Later applies reuse these choices, because the service's data may depend on them.
+
+    Attributes:
+        is_provided: Whether Stead has generated the service's logins and secrets from the start.
+        logins: The default user and database for each bind, as in {"postgresql": ("shop", "shop")}.
+        secrets: The names of the service's generated secrets, by configuration key.
+        port: The port that replaces the package's default port, or 0.
+    """
+
+    is_provided: bool = False
+    logins: dict[str, tuple[str, str]] = {}
+    secrets: dict[str, str] = {}
+    port: int = 0
+
+
+class Build(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A release that `stead apply` has built from a plan. Only the command reads these records."""
+
+    sources: str  # The hash of the sources.
+    release: str
+    keys: tuple[str, ...]  # The names of the keys that have signed it and its dependencies.
+    local_hash: str = ""  # The hash of the inputs that may differ between clones of one commit.
+    has_ignored_files: bool = False  # Whether it is known to have files that Git ignores.
+
+
+class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """How a fleet is protected from its network."""
+
+    is_default: bool = False  # Whether the fleet is isolated unless its file says otherwise.
+    isolate: bool = False  # Whether services are isolated by default, and the depot is closed.
+    private_network: bool = False  # Whether traffic between hosts must take the tunnel.
+
+
+class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the file says about a service's data. core/data_states.py has the rules."""
+
+    is_disposable: bool = False  # `disposable-data`: it needs no backup, and may start empty.
+    is_separate: bool = False  # `separate-data`: each host may keep its own, different files.
+    source: str = ""  # The removed service whose data it takes over.
+    upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
+    role_keys: tuple[str, ...] = ()  # The public keys of the AWS roles to which its data may move.
+
+    def must_replace(self, release: Ident | None) -> bool:
+        """Return whether a release is older than the version to which the data is converted."""
+        major = str(release.version).partition(".")[0] if release is not None else ""
+        return major.isdecimal() and int(major) < self.upgrade_to
+
+
+class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Where and when a fleet is backed up.
+
+    Attributes:
+        place: The directory of the fleet at the backup location. If it is empty, each host
+            keeps the backups of its services.
+        schedule: A cron expression. Empty means hourly.
+        key_name: The name of the secret with a service's encryption key. It is the fingerprint of
+            the fleet's backup key, so a new key gets a new name.
+        access_name: The name of the secret with the credentials for `place`. Another place or
+            a rotation gives it a new name.
+        services: The services that are backed up to `place`.
+        is_declined: Whether the file has turned all backups off.
+    """
+
+    place: str = ""
+    schedule: str = ""
+    key_name: str = ""
+    access_name: str = ""
+    services: tuple[str, ...] = ()
+    is_declined: bool = False
+
+
+class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """When the hosts may reboot for patches. core/reboots.py has the rules."""
+
+    schedule: str = ""  # A cron expression for the start of each window. Empty means never.
+    window_s: float = REBOOT_WINDOW_S
+    includes_single_instances: bool = False  # Whether a reboot may take a whole service down.
+
+
+class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
+
+    defaults_version: int = 0  # The `DEFAULTS_VERSION` of the command that has read the file.
+    services: dict[str, DeclaredService] = {}
+    hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
+    roles: dict[str, dict[str, object]] = {}  # The [role] tables.
+    depot_url: str = ""
+    depot_authority: str = ""  # The PEM certificate that hosts trust for that depot alone.
+    depot_host: str = ""  # The host that runs the depot, if Stead has chosen it.
+    origin_keys: tuple[str, ...] = ()  # The texts of the trusted public keys.
+    deployers: dict[str, str] = {}  # The owner of each trusted key that the file lacks, by name.
+    builds: tuple[Build, ...] = ()  # The releases that run come first, then the last earlier ones.
+    users: tuple[str, ...] = ()
+    protection: Protection = Protection()
+    sites: dict[str, DeclaredSite] = {}  # By service.
+    data: dict[str, DeclaredData] = {}  # By service.
+    backups: DeclaredBackups = DeclaredBackups()
+    reboots: DeclaredReboots = DeclaredReboots()
+    certificates: str = ""  # The certificate authority, if the file names one.
+    trust_hash: str = ""  # The hash of its `certificates-trust`, if it has that key.
+    checks_from_outside: bool = True  # Whether commands visit the sites and the published ports.
+    balancer_url: str = ""  # That of the load balancer in the fleet's AWS stack.
+    needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
+    choices: dict[str, ServiceChoices] = {}
+    implied_secrets: tuple[str, ...] = ()  # The names of the secrets that have no [secret] table.
+    config_scopes: dict[str, ConfigScope] = {}  # For each group that the file configures.
+    # The version that has the file's settings, and its hash, by group. The publisher sets them.
+    config_versions: dict[str, int] = {}
+    config_hashes: dict[str, str] = {}
+    secret_names: dict[str, str] = {}  # The [secret] table of each GROUP:KEY.
+    # The version of each GROUP:KEY, unless that is 0. A key that has left the file keeps its entry.
+    secret_versions: dict[str, int] = {}
+    electors: dict[str, DeclaredElectors] = {}  # By group.
+    reader_roles: dict[str, tuple[str, ...]] = {}  # The roles that read each group's secrets.
+    # If the file has dropped `alerts`, the time at which their webhook was stored. The hosts delete
+    # exactly that webhook, and keep one that an operator stores later.
+    withdrawn_webhook_stamp: float = 0.0
+    # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
+    # other hosts use this list to revoke their access, and to stop waiting for them.
+    former_hosts: tuple[str, ...] = ()
+
+    def list_groups(self) -> list[str]:
+        """Return the groups of the services, and those that the file only configures."""
+        groups = {str(service.parse().service_group) for service in self.services.values()}
+        return sorted(groups.union(self.config_scopes))
+
+    def get_secret_version(self, group: str, key: str) -> int:
+        return self.secret_versions.get(f"{group}:{key}", 0)
+
+    def name_stored_secret(self, group: str, key: str) -> str:
+        """Return the name under which the ring stores the declared value of a key."""
+        return name_version(key, self.get_secret_version(group, key))
+
+    def find_secret_name(self, group: str, stored_name: str) -> str:
+        """Return the [secret] table of which a stored value is a version, or ""."""
+        locations = (f"{group}:{key}" for key in (stored_name, split_name(stored_name)[0]))
+        return next(filter(None, map(self.secret_names.get, locations)), "")
+
+    def list_built_releases(self) -> dict[str, str]:
+        """Return the release of each service that has a plan."""
+        built = {build.release for build in self.builds}
+        idents = {name: str(service.parse().ident) for name, service in self.services.items()}
+        return {name: ident for name, ident in idents.items() if ident in built}
+
+    def find_service(self, group: str) -> DeclaredService | None:
+        service = self.services.get(group.partition(".")[0])
+        return service if service and str(service.parse().service_group) == group else None
+
+    def list_clients(self, name: str) -> list[str]:
+        """Return the other services that bind a service."""
+        server = self.services.get(name)
+        group = str(server.parse().service_group) if server else ""
+        return [
+            client
+            for client, declared in sorted(self.services.items())
+            if client != name and any(bind.group == group for bind in declared.parse().binds)
+        ]
+
+    def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
+        """Return the roles that are pinned to a member, and those that it claims."""
+        pinned = (host.roles for host in self.hosts.values() if host.member_id == member_id)
+        return sorted(set(claimed_roles).union(*pinned))
+
+    def get_aws_settings(self, role: str) -> dict[str, object]:
+        settings = self.roles.get(role, {}).get("aws")
+        return settings if isinstance(settings, dict) else {}
+
+    def list_aws_roles(self) -> list[str]:
+        return [role for role, table in self.roles.items() if "aws" in table]
+
+    def count_instances(self, role: str) -> int | None:
+        """Return the size of a role's Auto Scaling group, or None if the file does not say it."""
+        count = self.get_aws_settings(role).get("hosts")
+        return count if isinstance(count, int) else None
+
+    def count_volumes(self, roles: Iterable[str]) -> int:
+        """Return the number of these roles' data volumes, each of which outlasts its instance."""
+        with_volumes = (role for role in roles if self.get_aws_settings(role).get("volume_gib"))
+        return sum(self.count_instances(role) or 1 for role in with_volumes)
+
+    def list_services(self, roles: Iterable[str]) -> list[str]:
+        """Return the names of the services that run on a host with these roles."""
+        held = set(roles)
+        return [
+            name for name, service in self.services.items() if not held.isdisjoint(service.roles)
+        ]

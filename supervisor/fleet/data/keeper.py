@@ -1,0 +1,265 @@
+"""Look after the data of all services, and publish what this host knows about it.
+
+The keeper follows every service of the fleet's declaration, also those of other hosts, and those
+whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
+follows the services that no file declares. service_data.py handles each of them, and
+undeclared.py the remaining services.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any
+
+from steadlib.errors import InputError
+from steadlib.listing import summarize_names
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.fleet.core import backup_rules
+from supervisor.fleet.core.data_reports import (
+    FACT_PREFIX,
+    DataReport,
+    DataStatus,
+    Migration,
+)
+from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.document import pack, read_document
+from supervisor.fleet.data.records import DataRecords
+from supervisor.fleet.data.ring_view import RingView
+from supervisor.fleet.data.service_data import ServiceData
+from supervisor.fleet.data.undeclared import UndeclaredData
+from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.replacements import undo_data_renames
+from supervisor.model.spec.spec import Topology
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.service.data.guard import DataGuard, DataObstacle
+from supervisor.service.error_isolation import LoopErrorBoundary
+from supervisor.service.instance import Service
+
+
+class DataKeeper(HostPart, DataGuard):
+    name = "service data"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._records = DataRecords(host)
+        self._services: dict[str, ServiceData] = {}
+        self.undeclared = UndeclaredData()
+        self._declaration = Declaration()
+        self._retained_specs: dict[str, str] = {}
+        self._facts: dict[str, bytes] = {}
+        self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
+        for name in self._records.local:  # The first facts must not withdraw these reports.
+            self._update_report(name, self.find(name).build_report(self.read_view(name)))
+
+    def facts(self) -> Mapping[str, bytes]:
+        return self._facts
+
+    def read_declaration(self) -> Declaration:
+        with suppress(InputError):  # The converger reports an unreadable one.
+            view = FleetView(self._host, read_document(self._host.records))
+            self._declaration = undo_data_renames(view)
+            self._retained_specs = {
+                name: service.spec
+                for change in view.content.changes
+                for name, service in change.retained_services.items()
+            }
+        return self._declaration
+
+    def read_view(self, name: str) -> RingView:
+        declaration = self.read_declaration()
+        return RingView(self._host, self._records, declaration, self._retained_specs, name)
+
+    def find(self, name: str) -> ServiceData:
+        if name not in self._services:
+            wake = self._host.sync.notify_services_soon
+            self._services[name] = ServiceData(
+                self._host, name, partial(self.read_view, name), wake
+            )
+        return self._services[name]
+
+    def find_name(self, service: Service) -> str | None:
+        """Return the name under which a service is followed, or None if it is not."""
+        if service.name != service.spec.name or service.spec.run_once:
+            return None  # An additional process stops and starts with its service.
+        is_held = self._records.get(service.name).held is not None
+        is_declared = service.name in self.read_declaration().services
+        if is_held or is_declared or service.name in self._retained_specs:
+            return service.name
+        return str(service.spec.service_group) if self._host.settings.auto_scaling else None
+
+    def admit(
+        self, service: Service, prepared: PreparedRelease, config: Mapping[str, Any]
+    ) -> DataObstacle | None:
+        if (name := self.find_name(service)) is None:
+            return self.undeclared.admit(service)
+        return self.find(name).admit(prepared, config)
+
+    def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:
+        if (name := self.find_name(service)) is None:
+            return ""
+        return self.find(name).planned_restart.prepare(service, is_reboot=is_reboot)
+
+    def before_stop(self, service: Service) -> None:
+        if (name := self.find_name(service)) is None:
+            self.undeclared.before_stop(service)
+        else:
+            self.find(name).passing_files.note_stop(service)
+
+    def after_exit(self, service: Service) -> None:
+        if (name := self.find_name(service)) is None:
+            self.undeclared.after_exit(service)
+        elif self.find(name).passing_files.has_cleaned_up(service):
+            self._records.save(name, has_had_files=False)
+
+    def find_obstacle(self, service: Service) -> DataObstacle | None:
+        """Return why a service waits for its data. A job does so between its runs too."""
+        name = self.find_name(service) if service.spec.is_job else None
+        return (
+            service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
+        )
+
+    def list_holders(self, name: str) -> set[str] | None:
+        return self._services[name].list_holders() if name in self._services else None
+
+    def describe_migration(self, name: str) -> str:
+        """Return why replaced data lacks a service's migrations, or "" if it does not."""
+        match self._records.own_reports.get(name, DataReport()).migration:
+            case Migration.PENDING:
+                return "its release hook has yet to run with the replaced data"
+            case Migration.FAILED:
+                return "its release hook fails with the replaced data"
+            case _:
+                return ""
+
+    def uses_replication_login(self, name: str) -> bool:
+        declaration = self.read_declaration()
+        declared = declaration.services.get(name)
+        is_replicated = declared is not None and declared.parse().topology is Topology.LEADER
+        return is_replicated or name in declaration.backups.services
+
+    def must_stop_with_group(self, service: Service) -> bool:
+        data = self.read_declaration().data.get(service.name, DeclaredData())
+        return data.must_replace(service.release)
+
+    def list_transfers(self) -> list[str]:
+        """Return the services whose data this host is restoring or moving."""
+        return sorted(
+            name
+            for name, data in self._services.items()
+            if data.is_transferring or self._records.get(name).must_switch
+        )
+
+    async def run(self) -> None:
+        host = self._host
+        changes = ChangeWatch(host.sync.services_notified)
+        while not host.shutdown_reason:
+            changes.consume_if_due()
+            await changes.wait_until_due(self.step())
+
+    async def close(self) -> None:
+        for data in self._services.values():
+            data.close()
+
+    def _list_names(self) -> set[str]:
+        declaration = self.read_declaration()
+        local = self._records.local
+        names = {name for name, data in local.items() if data.held is not None or data.must_switch}
+        names.update(filter(None, map(self.find_name, self._host.services.values())))
+        names.update(data.source for data in declaration.data.values() if data.source)
+        return names.union(declaration.services)
+
+    def step(self) -> float:
+        """Act once for each service, and return the monotonic time of the next step."""
+        host, names, due_at = self._host, self._list_names(), inf
+        facts = dict(self._facts)
+        for name in self._services.keys() - names:
+            self._services.pop(name).close()
+            self._update_report(name, DataReport())
+            if self._declaration.services:  # A service that has left the file may return anew.
+                self._records.save(name, known=None, staged="", has_begun_move=False)
+        for name in sorted(names):
+            with self._error_boundary.guard(name):
+                due_at = min(due_at, self.find(name).step(self.read_view(name)))
+            self._update_report(name, self.find(name).build_report(self.read_view(name)))
+        with self._error_boundary.guard("undeclared services"):
+            for service in list(host.services.values()):
+                if self.find_name(service) is None:
+                    due_at = min(due_at, self.undeclared.step(service))
+                else:
+                    self.undeclared.forget(service)
+        if facts != self._facts:
+            host.ring.publish()
+            host.sync.notify_services_soon()  # After a rename, this host reads its own reports.
+            host.changed.notify_all()
+        return due_at
+
+    def _update_report(self, name: str, report: DataReport) -> None:
+        reports = self._records.own_reports
+        if report == DataReport():
+            reports.pop(name, None)
+            self._facts.pop(FACT_PREFIX + name, None)
+        elif report != reports.get(name):
+            reports[name] = report
+            self._facts[FACT_PREFIX + name] = pack(report)
+
+    def list_statuses(self) -> list[DataStatus]:
+        """Describe the declared services that have data or are backed up."""
+        declaration = self.read_declaration()
+        statuses = (self.build_status(name) for name in sorted(declaration.services))
+        return [status for status in statuses if status.has_data or status.place]
+
+    def build_status(self, name: str) -> DataStatus:
+        view = self.read_view(name)
+        known, backups = view.known, view.declaration.backups
+        reports = view.read_all_reports(name)
+        states = {
+            member_id: report.backup
+            for member_id, report in reports.items()
+            if report.backup is not None and report.backup.state.place == view.backup_place
+        }
+        active = [key for key in states if states[key].is_responsible and view.is_reachable(key)]
+        separate_hosts = sorted(key for key in active if states[key].is_separate)
+        schedule = backup_rules.choose_schedule(backups, name)
+        problems = {
+            key: backup_rules.describe_problem(report, schedule, clock.wall())
+            for key, report in states.items()
+        }
+        # Of several hosts with separate data, the one with the worst backups stands for all.
+        worst_first = sorted(
+            separate_hosts, key=lambda key: (not problems[key], states[key].state.saved)
+        )
+        backup_host = worst_first[0] if worst_first else min(active, default="")
+        last_host = backup_host or max(states, key=lambda key: states[key].state.saved, default="")
+        last = states.get(last_host)
+        emptied = (
+            key for key, item in reports.items() if item.is_emptied and view.is_reachable(key)
+        )
+        members = (self._host.ring.members.get(bytes.fromhex(key)) for key in emptied)
+        emptied_on = sorted(member.announcement.name for member in members if member is not None)
+        problem = problems.get(last_host, "")
+        if emptied_on:
+            problem = (
+                f"its files on {summarize_names(emptied_on)} are gone, so it will not start again "
+                f"until you restore them, or run stead --on {emptied_on[0]} svc accept-data {name}"
+            )
+        return DataStatus(
+            service=name,
+            has_data=known is not None and not view.settings.is_disposable,
+            generation=known.number if known else 0,
+            origin=known.origin if known else "",
+            holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
+            backup_host=backup_host,
+            separate_hosts=separate_hosts,
+            failing_hosts=[key for key in separate_hosts if problems[key]],
+            place=view.backup_place,
+            saved=last.state.saved if last else 0.0,
+            tested=last.state.tested if last else 0.0,
+            emptied_on=emptied_on,
+            problem=problem,
+        )

@@ -1,0 +1,49 @@
+"""The requests that back up and restore a fleet's service. Each goes to a host that runs it."""
+
+from steadlib.limits import JOB_WAIT_S
+from supervisor.base.control.messages import Duration, OperatorRole, Request
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.model.backups.tasks import Catalog, Location, NewestBackup, RestorePoint
+
+
+class BackUpService(Request[DataStatus], tag="data backup", kw_only=True):
+    required_role = OperatorRole.OPERATE
+    service: str
+    test: bool = False
+
+
+class ListServiceBackups(Request[Catalog], tag="data backups", kw_only=True):
+    required_role = OperatorRole.OPERATE
+    service: str
+
+
+class RestoreService(Request[RestorePoint], tag="data restore", kw_only=True):
+    """Replace a service's data on all of its hosts. A dry run only chooses the moment."""
+
+    required_role = OperatorRole.ADMINISTER
+    service: str
+    backup_id: str = ""
+    at: float | None = None
+    is_latest: bool = False
+    allows_differences: bool = False
+    dry_run: bool = False
+    wait_s: Duration = 0
+    job_wait_s: Duration = JOB_WAIT_S  # With 0, the service stops under its running clients.
+
+
+class AcceptData(Request[str], tag="data accept", kw_only=True):
+    """Let a service that waits for its data start with what this host has."""
+
+    required_role = OperatorRole.ADMINISTER
+    service: str
+
+
+class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=True):
+    """Describe a service's newest backup, with its secrets. This needs the control socket.
+
+    If the location's `access` is empty, the host uses that of its own services.
+    """
+
+    service: str
+    location: Location
+    dry_run: bool = False

@@ -1,0 +1,587 @@
+"""Give one service of this host its data, and keep it from running with any other.
+
+core/data_states.py returns a *verdict*, and this module carries it out:
+
+- Data is *staged* beside the data directory, from a backup or from another host.
+- The service's clients are paused. The data then becomes the latest *generation*, which is one
+  write to a host's disk. Before that write, a failure has changed nothing. After it, every host
+  completes its part by itself.
+- The host stops the service, and *switches* to the staged data. The replaced data is kept.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Mapping
+from functools import partial
+from math import inf
+from typing import Any, Final, assert_never
+
+from msgspec.structs import replace
+
+from hart.runtime.local_files import SQL_SERVERS
+from steadlib.errors import ConflictError, NotFoundError, SteadError
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.base.control.client import ProgressCallback, ignore
+from supervisor.fleet.core.data_reports import (
+    FIRST_GENERATION,
+    RECOVERED_PREFIX,
+    REPLACED_PREFIX,
+    CopyOffer,
+    CopyRequest,
+    DataReport,
+    Generation,
+    choose_next_number,
+)
+from supervisor.fleet.core.data_states import (
+    Situation,
+    Verdict,
+    decide,
+    is_emptied,
+    is_sole_survivor,
+)
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.data import checkpoints, observer
+from supervisor.fleet.data.backups import ServiceBackups, read_location
+from supervisor.fleet.data.directory_mark import read_mark, write_mark
+from supervisor.fleet.data.handover import Handover
+from supervisor.fleet.data.migrations import Migrator
+from supervisor.fleet.data.obstacles import describe_obstacle, describe_restore
+from supervisor.fleet.data.passing_files import PassingFiles
+from supervisor.fleet.data.pause import ClientPause, PausedClient
+from supervisor.fleet.data.planned_restart import PlannedRestart
+from supervisor.fleet.data.ring_view import RingView, Target
+from supervisor.fleet.data.standby_log import StandbyLog
+from supervisor.fleet.data.worker import Activity, run_task
+from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
+from supervisor.model.lifecycle.events import Event, ServiceState
+from supervisor.model.template_rendering.release import PreparedRelease
+from supervisor.model.timeline.core.entry import EntryCode, EntryKind
+from supervisor.service.data.guard import DataObstacle
+from supervisor.service.instance import Service
+
+TRANSFER_RETRY_S: Final = (2.0, 300.0)
+HANDOVER_RETRY_S: Final = (15.0, 3600.0)  # Each attempt may stop the service.
+POLL_S: Final = 0.1  # The interval between steps while a service is stopping.
+WAIT_POLL_S: Final = 1.0
+STOP_AGAIN_S: Final = 5.0
+FILES_POLL_S: Final = 10.0  # No event tells of a service's first file, or the loss of its last one.
+# A location that does not respond must not keep a service down. Each backup compares again.
+COMPARE_TIMEOUT_S: Final = 30.0
+
+
+class ServiceData:
+    """The data of the service `name`, which need not be loaded on this host."""
+
+    def __init__(
+        self, host: Host, name: str, read_view: Callable[[], RingView], wake: Callable[[], None]
+    ) -> None:
+        self._host, self._name, self._read_view, self._wake = host, name, read_view, wake
+        self._service_name = name.partition(".")[0]
+        self.backups = ServiceBackups(host, name, wake)
+        self._standby_log = StandbyLog(host, name, wake)
+        self._migrator = Migrator()
+        self._client_pause = ClientPause(read_view, wake)
+        self._own_pause = PausedClient()
+        self.planned_restart = PlannedRestart(host, self._service_name, self._client_pause, wake)
+        self._transfer = Activity(host, self._service_name, wake, TRANSFER_RETRY_S)
+        self._handing_over = Activity(host, self._service_name, wake, HANDOVER_RETRY_S)
+        self._handover: Handover | None = None
+        self._request: CopyRequest | None = None
+        self._starting: tuple[PreparedRelease | None, Mapping[str, Any]] = (None, {})
+        self._empty_place: str | None = None  # The location in which no backup was found.
+        self._timeline: int | None = None
+        self.passing_files = PassingFiles()
+        self._is_running_emptied = False
+        self._is_restoring = False  # Whether an operator's restore is using the staging area.
+        self._stop_requested_at = -inf
+        # A reverted host starts its supervisor anew, so one comparison with the backups suffices.
+        self._is_compared = False
+        self._known_in_recovery: Generation | None = None  # Set during `stead lease recover`.
+
+    @property
+    def service(self) -> Service | None:
+        return self._host.services.get(self._service_name)
+
+    @property
+    def is_transferring(self) -> bool:
+        """Whether this host is restoring, converting, sending or receiving the data."""
+        return self._is_restoring or self._transfer.is_running or self._handing_over.is_running
+
+    def close(self) -> None:
+        self.backups.stop()
+        self._standby_log.stop()
+        self.planned_restart.cancel()
+        self._transfer.cancel()
+        self._handing_over.cancel()
+
+    def build_report(self, view: RingView) -> DataReport:
+        local = view.records.get(self._name)
+        return DataReport(
+            known=local.known,
+            holds_known=local.holds_known and not observer.is_empty_standby(self.service),
+            staged=local.staged,
+            timeline=self._timeline,
+            is_emptied=self._is_running_emptied,
+            request=self._request,
+            offer=self._handover.offer if self._handover else None,
+            offer_problem=self._handing_over.problem,
+            backup=self.backups.report,
+            migration=self._migrator.status,
+            pause_request=self._client_pause.request,
+            pause_reply=self._own_pause.build_reply(self.service),
+        )
+
+    # --- Decisions
+
+    def admit(self, prepared: PreparedRelease, config: Mapping[str, Any]) -> DataObstacle | None:
+        """Return why the service must not start now, or None."""
+        self._starting, view = (prepared, config), self._read_view()
+        self._wake()
+        if self.service is not None:
+            self._migrator.note_replacements(view, self.service)
+        self._own_pause.update(view, self.service)
+        if (seen := self._observe(view, is_starting=True)) is None:
+            return self._own_pause.obstacle
+        obstacle = self._find_obstacle(view, seen)
+        if obstacle is not None:
+            return obstacle
+        self._adopt(view, seen)
+        return None
+
+    def step(self, view: RingView) -> float:
+        """Act once, and return the monotonic time of the next step."""
+        local, service = view.records.get(self._name), self.service
+        if view.known != local.known:
+            view.records.save(self._name, known=view.known)
+        self._step_handover(view)
+        self._own_pause.update(view, service)
+        seen, due_at = self._observe(view), inf
+        self._is_running_emptied = seen is not None and seen.is_running and is_emptied(seen)
+        self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
+        if service is None and view.records.get(self._name).must_switch:
+            # The service has been unloaded, but only this host can pass its data on.
+            self._request = None
+            self._transfer.ensure(view.known, partial(self._switch, view, is_staged=True))
+        elif service is None or seen is None:
+            self._transfer.cancel()
+            self._request = None
+            if service is not None:
+                due_at = self._enforce(service, self._own_pause.obstacle, is_empty=True)
+        else:
+            due_at = self._step_service(view, service, seen)
+        # Without a situation, the service has either not been prepared, or needs no protection.
+        is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
+        backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
+        login = self.backups.find_archive_login(view, service) if service is not None else None
+        due_at = min(due_at, self._standby_log.step(view, service, login))
+        retries = (self._transfer.retry_at, self._handing_over.retry_at)
+        migration_at = self._migrator.step(view, service)
+        if self._own_pause.is_active:
+            due_at = min(due_at, clock.now() + WAIT_POLL_S)
+        return min(
+            due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
+        )
+
+    def _get_release(self) -> tuple[PreparedRelease | None, Mapping[str, Any]]:
+        """Return the release that runs or wants to start, and its configuration."""
+        service = self.service
+        if service is None or service.run.prepared is None or service.run.rendering is None:
+            return self._starting
+        if service.preparation.data_obstacle is not None:
+            return self._starting
+        return service.run.prepared, service.run.rendering.context["cfg"]
+
+    def _is_guarded(self, view: RingView) -> bool:
+        # The reverse proxy's files are copies of the ring's certificates.
+        is_proxy = self.service is not None and is_bundled(self.service.spec.ident)
+        return not view.settings.is_disposable and not is_proxy
+
+    def _observe(self, view: RingView, *, is_starting: bool = False) -> Situation | None:
+        """Return the situation, or None if there is no service whose data needs protection."""
+        service = self.service
+        prepared, config = self._starting if is_starting else self._get_release()
+        if service is None or not self._is_guarded(view):
+            return None
+        # A job's data must not wait for its first run, which may be days away.
+        if prepared is None and not service.spec.is_job:
+            return None
+        has_found_no_backup = self._empty_place == view.declaration.backups.place
+        is_waiting = is_starting or self._is_held(service)
+        seen = observer.observe(
+            view,
+            service,
+            prepared,
+            config,
+            has_found_no_backup=has_found_no_backup,
+            is_uncompared=is_waiting and not self._is_compared,
+        )
+        # Without a fleet file, nothing could say that other kinds of data are disposable.
+        return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
+
+    def list_holders(self) -> set[str] | None:
+        view = self._read_view()
+        is_protected = self._is_guarded(view) and view.known is not None
+        return view.list_switched_members() if is_protected else None
+
+    def find_obstacle(self) -> DataObstacle | None:
+        view = self._read_view()
+        seen = self._observe(view)
+        return None if seen is None else self._find_obstacle(view, seen)
+
+    def _find_obstacle(self, view: RingView, seen: Situation) -> DataObstacle | None:
+        if self._handover is not None and self._handover.is_paused:
+            return DataObstacle(f"is paused while its data moves to {self._handover.target_name}")
+        problem = self._transfer.problem
+        if seen.source is not None and (report := self._read_source_report(view)) is not None:
+            problem = problem or report.offer_problem
+        obstacle = describe_obstacle(
+            decide(seen), seen, problem, self._service_name, view.host.sys.hostname
+        )
+        return obstacle or self._own_pause.obstacle
+
+    def _adopt(self, view: RingView, seen: Situation) -> None:
+        """Record that the data directory belongs to the latest generation from now on."""
+        # A disk may know a later generation than a ring that has been set up anew.
+        held = max(filter(None, (seen.known, seen.held)), default=FIRST_GENERATION)
+        known = held if seen.known is not None or held.number else None
+        has_had_files = seen.has_had_files and (seen.is_running or not seen.is_empty)
+        self._record_held(
+            view, held, known=known, has_begun_move=False, has_had_files=has_had_files
+        )
+        if known is not None:
+            self._empty_place = None
+        if not checkpoints.read_current(view).owner:
+            checkpoints.advance(view, owner="")
+        self._is_compared = True
+
+    def _record_held(self, view: RingView, held: Generation | None, **changes: object) -> None:
+        directory = self._host.root.service(self._service_name) / "data"
+        inode = 0 if write_mark(directory, held) else read_mark(directory).inode
+        view.records.save(self._name, held=held, inode=inode, is_retired=False, **changes)
+
+    def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:
+        obstacle = self._find_obstacle(view, seen)
+        if not self._is_restoring:
+            self._carry_out(view, service, seen)
+        self._is_compared = self._is_compared or seen.is_running
+        due_at = self._enforce(service, obstacle, is_empty=seen.is_empty)
+        if obstacle is None and (seen.is_running or service.spec.is_job):
+            self._note_data(view, service, seen)
+            due_at = clock.now() + FILES_POLL_S
+        self._step_recovery(view, service, seen)
+        return due_at
+
+    def _step_recovery(self, view: RingView, service: Service, seen: Situation) -> None:
+        """Keep a lost host that returns from replacing the data that an operator has confirmed."""
+        leases, group = self._host.leases, service.spec.service_group
+        if not (term := leases.get_recovery_term(group)):
+            self._known_in_recovery = None
+            return
+        known = self._known_in_recovery = self._known_in_recovery or seen.known
+        has_taken_over = leases.find_serving_token(group) >= term
+        if has_taken_over and known is not None and known == seen.known and is_sole_survivor(seen):
+            origin = f"continued on {self._host.sys.hostname} after an operator confirmed a loss"
+            number = choose_next_number(known, 0, clock.wall())
+            generation = Generation(number, RECOVERED_PREFIX + secrets.token_hex(8), origin)
+            self._adopt(view, replace(seen, known=generation))
+            self._renew_backups(view)
+
+    def _renew_backups(self, view: RingView) -> None:
+        self.backups.stop()  # This forgets their last failure.
+        view.records.save(self._name, settings_digest="")
+        self._wake()
+
+    def _enforce(self, service: Service, obstacle: DataObstacle | None, *, is_empty: bool) -> float:
+        """Stop the service while it has an obstacle, and return the time of the next step."""
+        if service.preparation.data_obstacle not in (None, obstacle):
+            service.preparation.retry()
+        if obstacle is None:
+            return inf
+        if self._is_stopped():
+            return clock.now() + WAIT_POLL_S
+        # A start that has met the obstacle is already stopping the remaining processes.
+        needs_no_restart = is_empty or service.preparation.data_obstacle is not None
+        is_starting = service.machine.state is ServiceState.WAITING and needs_no_restart
+        if not is_starting and clock.now() >= self._stop_requested_at + STOP_AGAIN_S:
+            self._stop_requested_at = clock.now()
+            service.send(Event.RESTART, f"the service {obstacle.reason}")
+        return clock.now() + (WAIT_POLL_S if is_starting and is_empty else POLL_S)
+
+    def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
+        prepared, _ = self._get_release()
+        has_data = seen.has_had_files or observer.has_data(service, prepared)
+        if seen.known is None and has_data:
+            self._empty_place = None
+            seen = replace(seen, known=FIRST_GENERATION)
+        # A running service keeps the generation and the directory with which it was admitted.
+        is_recorded = view.records.get(self._name).held is not None and seen.has_same_directory
+        if not is_recorded or (seen.is_separate and seen.held != seen.known):
+            self._adopt(view, seen)
+        is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
+        is_lasting = bool(seen.kind) or seen.has_had_files
+        is_lasting = is_lasting or self.passing_files.has_lasting_file(service)
+        has_had_files = seen.has_had_files or (has_data and is_lasting and not seen.is_empty)
+        view.records.save(
+            self._name, known=seen.known, is_accepted=is_accepted, has_had_files=has_had_files
+        )
+
+    def _is_stopped(self) -> bool:
+        """Return whether no process uses the data, and none can start without being admitted."""
+        if (service := self.service) is None:
+            return True
+        state, is_held = service.machine.state, service.preparation.data_obstacle is not None
+        is_idle = state is ServiceState.DOWN or (state is ServiceState.WAITING and is_held)
+        return is_idle and service.are_extra_processes_down and not service.overlap.has_old_instance
+
+    def _is_held(self, service: Service) -> bool:
+        """Return whether a service waits for its data. A job does so between its runs too."""
+        is_idle_job = service.spec.is_job and self._is_stopped()
+        return service.preparation.data_obstacle is not None or is_idle_job
+
+    def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
+        verdict, is_held = decide(seen), self._is_held(service)
+        if verdict is not Verdict.FETCH or not is_held:
+            self._request = None
+        match verdict:
+            case Verdict.SWITCH | Verdict.SET_ASIDE:
+                if self._is_stopped():
+                    work = partial(self._switch, view, is_staged=verdict is Verdict.SWITCH)
+                    self._transfer.ensure(seen.known, work)
+            case Verdict.FETCH:
+                if is_held:  # Only a service that is ready to start may stop its predecessor.
+                    self._step_fetch(view, seen)
+            case Verdict.RESTORE:
+                if is_held:
+                    inputs = (verdict, view.declaration.backups)
+                    self._transfer.ensure(inputs, partial(self._restore_newest, view, seen))
+            case Verdict.CONVERT:
+                if self._is_stopped():
+                    self._transfer.ensure(verdict, partial(self._convert, view))
+            case Verdict.COMPARE:
+                self._transfer.ensure(verdict, partial(self._compare, view, seen))
+            case (
+                Verdict.START
+                | Verdict.AWAIT_CONVERSION
+                | Verdict.NO_PRIMARY
+                | Verdict.AWAIT_LEADER
+                | Verdict.HELD_ELSEWHERE
+                | Verdict.LOST
+                | Verdict.UNKNOWN_DATA
+                | Verdict.EMPTIED
+                | Verdict.REVERTED
+                | Verdict.SUPERSEDED
+            ):
+                self._transfer.cancel()
+            case _:
+                assert_never(verdict)
+
+    async def _compare(self, view: RingView, seen: Situation) -> None:
+        compare = self.backups.compare if seen.can_be_reverted else self.backups.learn_generation
+        try:
+            async with asyncio.timeout(COMPARE_TIMEOUT_S):
+                await compare(view)
+        except (SteadError, OSError) as error:
+            message = f"its data is not compared with its backups: {str(error) or 'no response'}"
+            self._host.journal.write("service", self._service_name, message)
+        self._is_compared = True
+
+    async def _switch(self, view: RingView, *, is_staged: bool) -> None:
+        known = view.known
+        assert known is not None
+        task = Switch(
+            service=self._service_name, generation=known.number, has_staged_data=is_staged
+        )
+        if known.is_replacement:
+            self._repeat_release_hook()
+        former = await run_task(self._host, task)
+        # The staged directory may have the mark of the host whose data it has.
+        checkpoints.advance(view, view.records.get(self._name).checkpoint.owner)
+        self._is_compared = True
+        self._record_held(view, known if is_staged else None, staged="", has_had_files=False)
+        view.records.save(self._name, settings_digest="")  # This makes a backup due.
+        kept = f"; its former data is in {former}" if former else ""
+        message = f"the data was {known.origin}{kept}"
+        self._host.journal.write("service", self._service_name, message, level="warning")
+        if former and known.is_recovery:
+            text = f"keeps data in {former} that may have writes which the recovered group lacks"
+            self._host.local_timeline.record(
+                clock.wall(), EntryKind.LEADER, text, group=view.group, code=EntryCode.PROBLEM
+            )
+
+    def _repeat_release_hook(self) -> None:
+        if self.service is not None:
+            self.service.release_hook.request_repeat()
+
+    # --- Restores
+
+    def _build_stage(self, view: RingView, kind: str) -> Stage:
+        location = read_location(self._host, view.declaration.backups, self._name)
+        return Stage(service=self._name, kind=kind, location=location, release=self._name_release())
+
+    def _name_release(self) -> str:
+        prepared, _ = self._get_release()
+        return str(prepared.package.ident) if prepared is not None else ""
+
+    async def _stage(
+        self, view: RingView, task: Stage, say: ProgressCallback
+    ) -> RestorePoint | None:
+        if not task.dry_run:
+            view.records.save(self._name, staged="")
+        return await run_task(self._host, task, say)
+
+    async def _convert(self, view: RingView) -> None:
+        view.records.save(self._name, staged="")
+        task = Convert(service=self._name, kind="postgresql", release=self._name_release())
+        await run_task(self._host, task)
+        self._begin_generation(f"converted to PostgreSQL {view.settings.upgrade_to}")
+
+    def _begin_restored_generation(self, point: RestorePoint) -> None:
+        self._begin_generation(describe_restore(point), point.newest_generation, REPLACED_PREFIX)
+
+    def _begin_generation(self, origin: str, stored_number: int = 0, prefix: str = "") -> None:
+        """Make the staged data the latest generation. `stored_number` is the location's latest."""
+        view = self._read_view()
+        number = choose_next_number(view.known, stored_number, clock.wall())
+        generation = Generation(number, prefix + secrets.token_hex(8), origin)
+        view.records.save(self._name, known=generation, staged=generation.token)
+        self._wake()
+
+    async def _restore_newest(self, view: RingView, seen: Situation) -> None:
+        point = await self._stage(view, replace(self._build_stage(view, seen.kind), at=inf), ignore)
+        is_stateless = point is not None and not (point.has_data or point.newest_generation)
+        if point is None or (is_stateless and seen.known is None):
+            self._empty_place = view.declaration.backups.place
+        else:
+            self._begin_restored_generation(point)
+
+    async def restore(self, wish: Stage, job_wait_s: float, say: ProgressCallback) -> RestorePoint:
+        """Restore what an operator has chosen. The switch follows in the background."""
+        view, service = self._read_view(), self.service
+        seen = self._observe(view)
+        if service is None or seen is None:
+            cause = f"has not been started on {self._host.sys.hostname}"
+            raise NotFoundError(f"service {self._name}", cause, next="stead fleet status")
+        if self._is_restoring or decide(seen) is Verdict.SWITCH:
+            raise ConflictError(self._name, "is already being restored", next="stead fleet status")
+        task = self._build_stage(view, seen.kind)
+        task = replace(
+            wish,
+            kind=task.kind,
+            location=task.location,
+            release=task.release,
+            login=self.backups.find_archive_login(view, service) if seen.is_running else None,
+            owner=checkpoints.read_current(view).owner,
+            is_separate=seen.is_separate and not wish.backup_id,  # An ID may be any host's.
+        )
+        self._is_restoring = not wish.dry_run
+        try:
+            if not wish.dry_run:
+                self._request = None
+                self._transfer.cancel()
+                await self._transfer.wait()
+            point = await self._stage(view, task, say)
+            if point is None:
+                raise NotFoundError(self._name, "has no backup", next="stead backup --list")
+            if not wish.dry_run:
+                async with self._client_pause.hold(job_wait_s, say):
+                    self._begin_restored_generation(point)
+            return point
+        finally:
+            self._is_restoring = False
+
+    def accept(self) -> str:
+        """Let the service start with what its data directory has, and describe that."""
+        view = self._read_view()
+        seen, report = self._observe(view), self.backups.report
+        if seen is not None and seen.is_running and is_emptied(seen):
+            view.records.save(self._name, has_had_files=False)
+            self._wake()
+            return f"accepted as empty on {self._host.sys.hostname}"
+        stored_number = report.state.newer_generation if report else 0
+        is_outdated = seen is not None and stored_number > (seen.held or FIRST_GENERATION).number
+        is_outdated = is_outdated or checkpoints.is_behind(view)
+        obstacle = self._find_obstacle(view, seen) if seen is not None else None
+        if seen is None or not (is_outdated or (obstacle is not None and obstacle.needs_operator)):
+            cause = f"is not waiting for a decision about its data on {self._host.sys.hostname}"
+            raise ConflictError(self._service_name, cause, next=f"stead why {self._service_name}")
+        contents = "an empty directory" if seen.is_empty else "the data that it had"
+        origin = f"begun anew on {self._host.sys.hostname} with {contents}, as an operator chose"
+        generation = seen.known
+        # A new generation would stop the instances that keep the present one.
+        if not any(holder.is_assigned for holder in seen.reachable_holders):
+            number = choose_next_number(seen.known, stored_number, clock.wall())
+            generation = Generation(number, REPLACED_PREFIX + secrets.token_hex(8), origin)
+        self._repeat_release_hook()
+        self._adopt(view, replace(seen, known=generation))
+        checkpoints.advance(view, owner="")  # The former owner's backups are another line of data.
+        view.records.save(self._name, is_accepted=True)
+        self._renew_backups(view)
+        return origin
+
+    # --- Moves
+
+    def _read_source_report(self, view: RingView) -> DataReport | None:
+        if (request := self._request) is None:
+            return None
+        return view.read_report(request.source, request.service)
+
+    def _step_fetch(self, view: RingView, seen: Situation) -> None:
+        assert seen.source is not None
+        source_id = seen.source.member_id
+        name = [name for member_id, name in view.iter_holdings() if member_id == source_id][-1]
+        self._request = CopyRequest(source=source_id, service=name, ip=view.get_address())
+        view.records.save(self._name, has_begun_move=True)
+        if name != self._name:
+            view.records.save(self._name, other_name=name)
+        report = self._read_source_report(view)
+        offer = report.offer if report is not None else None
+        if offer is None or offer.target != view.own_id:
+            self._transfer.cancel()
+        elif offer.copy_id != seen.staged:
+            self._transfer.ensure(offer, partial(self._fetch, view, offer))
+
+    async def _fetch(self, view: RingView, offer: CopyOffer) -> None:
+        view.records.save(self._name, staged="")
+        task = FetchCopy(
+            service=self._name,
+            release=self._name_release(),
+            key=self._host.ring.identity.key.unseal(offer.sealed_key).decode(),
+            ip=offer.ip,
+            port=offer.port,
+            copy_id=offer.copy_id,
+            path=offer.path,
+        )
+        await run_task(self._host, task)
+        view.records.save(self._name, staged=offer.copy_id)
+
+    def _is_continued_elsewhere(self, view: RingView) -> bool:
+        return any(holder.is_assigned for holder in view.list_holders())
+
+    def _step_handover(self, view: RingView) -> None:
+        local = view.records.get(self._name)
+        is_leaving = local.holds_known and not view.is_assigned(view.own_id)
+        if is_leaving and self.service is None and self._is_continued_elsewhere(view):
+            view.records.save(self._name, is_retired=True)
+            is_leaving = False
+        target = view.find_target() if is_leaving else None
+        if target is None:
+            self._handing_over.cancel()
+        else:
+            self._handing_over.ensure(target, partial(self._hand_over, view, target))
+
+    async def _hand_over(self, view: RingView, target: Target) -> None:
+        def read_report() -> DataReport:
+            return self._read_view().read_report(target.member_id, target.service) or DataReport()
+
+        self._handover = Handover(
+            self._host,
+            view.records,
+            target,
+            read_report=read_report,
+            is_stopped=self._is_stopped,
+            wake=self._wake,
+        )
+        await self._handover.run(view.get_address(), self._client_pause)

@@ -1,0 +1,61 @@
+"""Handle the requests that read a fleet: its state for a plan, and its outcome.
+
+    GetFleet           the published file and the hosts' reports, for `stead apply` to plan with
+    AwaitFleet         returns once the hosts match a revision
+
+A `FleetView` is this host's snapshot of the fleet, so it is read again after each wait. A *finding*
+is one difference between the fleet and its file.
+"""
+
+from __future__ import annotations
+
+from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
+from supervisor.api.host import Host
+from supervisor.base.control.client import ProgressCallback, ignore
+
+# Importing these modules registers the handlers of the other requests.
+from supervisor.fleet import (  # noqa: F401
+    collation,
+    depot_token,
+    drift,
+    group_checks,
+    planning,
+    publisher,
+)
+from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.data import handlers  # noqa: F401 (This registers them.)
+from supervisor.fleet.data.keeper import DataKeeper
+from supervisor.fleet.fleet_view import read_view
+from supervisor.fleet.messages import (
+    AwaitFleet,
+    FleetState,
+    GetFleet,
+)
+from supervisor.fleet.waiting import wait_for_revision
+
+
+def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
+    view = read_view(host, say)
+    return FleetState(
+        ring=host.ring.name,
+        revision=view.document.revision,
+        declaration=view.declaration,
+        history=view.list_history(),
+        hosts=view.settled_hosts,
+        format=FORMAT,
+        findings=drift.list_group_findings(view),
+        open_changes=view.list_open_changes(),
+        data=host.parts[DataKeeper].list_statuses(),
+    )
+
+
+@handler()
+async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> FleetState:
+    await admission.await_ring(host, say)
+    return build_state(host, say)
+
+
+@handler()
+async def await_fleet(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
+    await wait_for_revision(host, request, say)

@@ -1,0 +1,83 @@
+"""Create the components with which a supervisor follows the fleet's declaration.
+
+The *declaration* is the fleet file as the ring stores it. The supervisor runs each component:
+
+    Converger        loads and unloads the services of this host's roles
+    DepotToken       shares the token for the depot that Stead runs
+    DataKeeper       guards, moves and backs up their data
+    FleetElectors    changes the hosts that elect each group's leader
+    ChangeDriver     starts and undoes the rollouts for an edit of the file
+    Publisher        holds the configurations that `stead apply` is about to publish
+    ReaderFollower   changes the hosts that can decrypt each secret
+    Rebooter         reboots the host for patches during the file's window
+"""
+
+from collections.abc import Iterator
+from functools import partial
+
+from steadlib.errors import InputError
+from supervisor.api.feature_hooks import FeatureHooks
+from supervisor.api.host import Host
+from supervisor.base.part import HostPart
+from supervisor.fleet.change_driver import ChangeDriver
+from supervisor.fleet.converger import Converger
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.core.depot_access import list_member_ports
+from supervisor.fleet.core.document import read_document
+from supervisor.fleet.data.keeper import DataKeeper
+from supervisor.fleet.depot_token import DepotToken
+from supervisor.fleet.electors import FleetElectors
+from supervisor.fleet.publisher import Publisher
+from supervisor.fleet.rebooter import Rebooter
+from supervisor.fleet.replacements import DeclaredReplacements
+from supervisor.fleet.secrets.facts import find_stored_name
+from supervisor.fleet.secrets.follower import ReaderFollower
+
+
+class FleetHooks(FeatureHooks):
+    def create_parts(self, host: Host) -> Iterator[HostPart]:
+        converger = Converger(host)
+        host.lifecycle.use_roles(converger)
+        host.rollouts.use_declared(converger.declared)
+        host.use_replacements(DeclaredReplacements(host, converger.memory))
+        host.firewall.reserve_for_members(partial(read_member_ports, host))
+        keeper = DataKeeper(host)
+        host.use_data_guard(keeper)
+        depot_token = DepotToken(host)
+        host.depots.use_token_source(depot_token.find)
+        yield converger
+        yield depot_token
+        yield keeper
+        yield FleetElectors(host)
+        yield ChangeDriver(host, converger.memory)
+        yield Publisher()
+        yield ReaderFollower(host)
+        yield Rebooter(host, converger.memory)
+
+    def find_rotation_command(self, host: Host, group: str, name: str) -> str:
+        try:
+            declaration = read_document(host.records).content.declaration
+        except InputError:
+            return ""
+        if is_key_group(group) and name == declaration.backups.key_name:
+            return "set a new STEAD_BACKUP_KEY and another backup-to, and run stead apply"
+        secret = declaration.find_secret_name(group, name)
+        return f"stead apply --rotate {secret}" if secret else ""
+
+    def find_secret_version(self, host: Host, group: str, key: str) -> str:
+        try:
+            declaration = read_document(host.records).content.declaration
+        except InputError:
+            return ""
+        return find_stored_name(host, declaration, group, key)
+
+
+def read_member_ports(host: Host) -> tuple[int, ...] | None:
+    """Return the ports that only members may use, or None if the declaration is not known."""
+    try:
+        content = read_document(host.records).content
+    except InputError:
+        return None
+    if not content.id:  # No file has been applied, or it has not reached this host yet.
+        return None
+    return list_member_ports(content.declaration, host.sys.member_id)

@@ -1,0 +1,40 @@
+"""Decide which earlier values of a fleet's secrets can be deleted.
+
+A value stays while a stored version of its group's configuration refers to it. Of the others, each
+key keeps the last few, so that `stead rollback` can return to them.
+
+A value that is newer than the declared one is never deleted, because a revision that has not
+reached this host may name it. If a command has left it behind, it goes after later rotations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import SecretFacts
+from supervisor.model.secrets.versions import KEPT_VALUES, split_name
+
+
+def list_obsolete(
+    declaration: Declaration, group: str, secrets: Mapping[str, SecretFacts]
+) -> list[str]:
+    """Return the names of the values to delete. `secrets` has all of the group's, by name."""
+    names_by_key: dict[str, list[str]] = {}
+    for name in sorted(secrets, key=split_name):
+        names_by_key.setdefault(split_name(name)[0], []).append(name)
+    obsolete = []
+    for location in sorted({*declaration.secret_names, *declaration.secret_versions}):
+        owner, _, key = location.partition(":")
+        declared = declaration.name_stored_secret(owner, key)
+        if owner != group or declared not in secrets:
+            continue
+        names = names_by_key[split_name(declared)[0]]
+        # The first version has a later stamp if an operator has set it by hand since.
+        earlier = [
+            name
+            for name in names[: names.index(declared)]
+            if secrets[name].stamp <= secrets[declared].stamp
+        ]
+        obsolete += [name for name in earlier[:-KEPT_VALUES] if not secrets[name].is_used]
+    return obsolete

@@ -1,0 +1,46 @@
+"""Handle the requests for a fleet's verdict.
+
+GetFleetStatus uses the results of the hosts' latest checks. CheckFleetStatus first has every host
+test its services and sites.
+"""
+
+from __future__ import annotations
+
+from supervisor.api.commands.handlers import handler
+from supervisor.api.host import Host
+from supervisor.base.control.client import ProgressCallback
+from supervisor.fleet.core.outcome import Finding, Kind
+from supervisor.fleet.fleet_view import read_view
+from supervisor.fleet.messages import (
+    CheckFleet,
+    CheckFleetStatus,
+    FleetStatus,
+    GetFleetStatus,
+)
+from supervisor.health import status
+from supervisor.health.core.problems import is_failure, is_unmet
+
+
+@handler()
+async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
+    return await status.build_status(read_view(host, say))
+
+
+@handler()
+async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallback) -> FleetStatus:
+    return await status.check_status(host, request, say)
+
+
+@handler()
+async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) -> list[Finding]:
+    reply = await status.check_status(host, CheckFleetStatus(wait_s=request.patience_s), say)
+    return [
+        Finding(
+            Kind.FAILED if is_failure(item) else Kind.BLOCKED,
+            item.text,
+            "the fleet",
+            item.next_step,
+        )
+        for item in reply.problems
+        if is_unmet(item)
+    ]

@@ -1,0 +1,34 @@
+"""Create the components with which a supervisor judges its host, its services and the fleet.
+
+Checker          tests the requirements that only this host can test
+DepotCheck       tests whether the depot has the running releases
+VerdictReviewer  lets incidents and alerts follow the verdict
+FleetSymptoms    reports lasting problems with the declared services
+HostWatch        watches the host's disks, memory and clock
+SymptomWatch     collects and publishes this host's symptoms
+"""
+
+from collections.abc import Iterator
+
+from supervisor.api.feature_hooks import FeatureHooks
+from supervisor.api.host import Host
+from supervisor.base.part import HostPart
+from supervisor.fleet.converger import Converger
+from supervisor.health.checker import Checker
+from supervisor.health.depot_checks import DepotCheck
+from supervisor.health.fleet_symptoms import FleetSymptoms
+from supervisor.health.reviewer import VerdictReviewer
+from supervisor.health.symptoms.host_watch import HostWatch
+from supervisor.health.symptoms.symptom_watch import SymptomWatch
+from supervisor.health.symptoms.waits import WaitWatch
+
+
+class HealthHooks(FeatureHooks):
+    def create_parts(self, host: Host) -> Iterator[HostPart]:
+        converger = host.parts[Converger]
+        yield Checker(host, converger)
+        yield DepotCheck()
+        yield VerdictReviewer(host)
+        yield FleetSymptoms(host, converger)
+        yield HostWatch(host)
+        yield SymptomWatch(host, [WaitWatch(host, host.lifecycle).list_overdue])
