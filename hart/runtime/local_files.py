@@ -32,12 +32,11 @@ WORK_DIR_NAME: Final = ".stead"
 NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
 
 
-def is_data_dir_empty(directory: Path, *, ignoring: Iterable[str] = ()) -> bool:
+def is_data_dir_empty(directory: Path) -> bool:
     """Return whether a data directory is empty or missing. An unreadable one is neither."""
-    harmless = {*NON_DATA_ENTRIES, *ignoring}
     try:
         with os.scandir(directory) as entries:
-            return all(entry.name in harmless for entry in entries)
+            return all(entry.name in NON_DATA_ENTRIES for entry in entries)
     except OSError as error:
         return isinstance(error, FileNotFoundError)
 

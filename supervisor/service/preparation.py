@@ -83,6 +83,7 @@ class Preparation(ServicePart):
         self._was_data_unavailable = False
         # Why the data must not be used. While this is set, the directory may be replaced.
         self.data_obstacle: DataObstacle | None = None
+        self.waiting_release: PreparedRelease | None = None  # The last that has asked to start.
         self._was_unpermitted = False  # Whether the last attempt has lacked a permit.
         # The task that installs the release for a changed spec.
         self._fetch_task: asyncio.Task[None] | None = None
@@ -362,6 +363,7 @@ class Preparation(ServicePart):
         """Raise NotYetError until there is a leader, and an empty member can get the data."""
         service, group = self._service, self._service.spec.service_group
         leases = service.host.leases
+        self.waiting_release = prepared
         self.awaits_data = (
             service.spec.topology is Topology.LEADER
             and prepared.templates.uses_founder

@@ -276,7 +276,8 @@ class Leases(HostPart):
             return False
         if service is not None and service.host.init_hooks.has_unclaimed(group.service):
             return False
-        return is_data_dir_empty(self.host.root.service(group.service) / "data")
+        directory = self.host.root.service(group.service) / "data"
+        return is_data_dir_empty(directory) or self._has_lost_data(group)
 
     def is_founder(self, group: ServiceGroup) -> bool:
         """Return whether this host leads a group in which no other host has data."""
@@ -296,11 +297,8 @@ class Leases(HostPart):
         )
 
     def _has_lost_data(self, group: ServiceGroup) -> bool:
-        """Return whether this host lacks the data that a service is known to have had."""
         service = self._find_service(group)
-        if service is None or service.host.data_guard.list_holders(service.name) is None:
-            return False
-        return is_data_dir_empty(self.host.root.service(service.name) / "data")
+        return service is not None and service.host.data_guard.has_lost_data(service.name)
 
     def explain_wait_for_data(self, group: ServiceGroup) -> str:
         """Return why an empty member can neither create nor copy the data, or an empty string."""

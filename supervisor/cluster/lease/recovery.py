@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -22,6 +21,7 @@ from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 
 if TYPE_CHECKING:
     from supervisor.cluster.lease.driver import Leases
+    from supervisor.service.data.guard import DataSummary
 
 
 class RecoveryPlan(Struct, frozen=True, kw_only=True):
@@ -66,12 +66,9 @@ def plan_recovery(leases: Leases, group: ServiceGroup) -> RecoveryPlan | None:
 
 
 def describe_loss(
-    leases: Leases, group: ServiceGroup, plan: RecoveryPlan, holders: Collection[str] | None
+    leases: Leases, group: ServiceGroup, plan: RecoveryPlan, data: DataSummary | None
 ) -> list[str]:
-    """Say what is known about the data of each remaining member.
-
-    `holders` has the IDs of the hosts with the current data, if the hosts keep records of that.
-    """
+    """Say what is known about the data of each remaining member."""
     census, note = leases.census, leases.find_newest_note(group, plan.electorate)
     members = (*census.members(group), *census.inactive.get(str(group), ()))
     empty_ids = {member.sys.member_id for member in members if member.awaits_data}
@@ -79,8 +76,8 @@ def describe_loss(
     lines = []
     for member in filter(reachable.__contains__, list_group_hosts(leases, group)):
         name = leases.get_member_name(member)
-        if member.hex() in empty_ids or (holders is not None and member.hex() not in holders):
-            lines.append(f"{name} does not have the current data, and can lead only with a backup")
+        if member.hex() in empty_ids or (data is not None and member.hex() not in data.holders):
+            lines.append(f"{name} does not have the current data; {_describe_fallback(data)}")
         elif not note.text:
             continue
         elif note.permits(member):
@@ -89,6 +86,15 @@ def describe_loss(
             since = clock.format_timestamp(note.written_at)
             lines.append(f"{name} has not been following the leader since {since} or earlier")
     return lines
+
+
+def _describe_fallback(data: DataSummary | None) -> str:
+    if data is None or not data.has_backup_location:
+        return "it cannot lead, because there is no backup location"
+    if not data.saved:
+        return "as the leader, it restores the newest backup and any archived log"
+    saved = clock.format_timestamp(data.saved)
+    return f"as the leader, it restores the backup of {saved} and any archived log"
 
 
 def measure_wait_s(leases: Leases, plan: RecoveryPlan) -> float:

@@ -22,6 +22,13 @@ class DataObstacle(Struct, frozen=True):
     has_moved: bool = False  # Whether another host has taken over, so that clients need not wait.
 
 
+class DataSummary(Struct, frozen=True, kw_only=True):
+    holders: frozenset[str]  # The IDs of the hosts that have the current data.
+    is_transferring: bool  # Whether a host is restoring or moving it.
+    has_backup_location: bool
+    saved: float  # The Unix time of the newest backup, or 0 if no reachable host knows it.
+
+
 class DataGuard:
     """A guard that lets every service start."""
 
@@ -31,11 +38,15 @@ class DataGuard:
         """Return None if the service may start. Otherwise, retry its start when that changes."""
         return None
 
-    def list_holders(self, name: str) -> set[str] | None:
-        """Return the IDs of the hosts that have a service's current data.
+    def has_lost_data(self, name: str) -> bool:
+        """Return whether this member of a group is empty, although the group has had data.
 
-        Return None unless the service has had data, and is therefore never admitted without it.
+        Such a member is never admitted to create new data.
         """
+        return False
+
+    def summarize_data(self, name: str) -> DataSummary | None:
+        """Return what the hosts know of a service's data, or None if they keep no records of it."""
         return None
 
     def prepare_restart(self, service: Service, *, is_reboot: bool = False) -> str:

@@ -1,8 +1,12 @@
 """Test in a simulated fleet which data a replicated group has after `stead lease recover`."""
 
+import dataclasses
+
 import pytest
+from msgspec import structs
 
 from supervisor.model.spec.spec import ServiceGroup
+from tests.support.sim.fleet import data_worker
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import add_host, apply, environ, fleet
@@ -65,6 +69,11 @@ def is_serving_leader(host):
     return host.process(NAME) is not None and is_leader(host)
 
 
+def has_reported_kept_data(host):
+    events = host.send_command("events") if host.process(NAME) else ()
+    return any(row["is_problem"] and "outdated-" in row["what"] for row in events)
+
+
 def recover(host):
     return host.stead("lease", "recover", str(GROUP), "--yes")
 
@@ -98,14 +107,17 @@ def test_members_without_data_restore_the_newest_backup(fleet, environ, layout):
     assert list_data(successor, NAME) == {"1"}
 
 
-def test_an_unfinished_copy_does_not_count_as_data(fleet, environ):
+@pytest.mark.parametrize("is_departed", [False, True])
+@pytest.mark.parametrize("leftover", ["pgdata.new", "pgdata.diverged", "replicas"])
+def test_leftovers_do_not_count_as_data(fleet, environ, leftover, is_departed):
     leader, standby = start_group(fleet, environ)
     leader.power_off()
     fleet.wait(60)
-    run(standby, "ring", "depart", leader.name)
+    if is_departed:
+        run(standby, "ring", "depart", leader.name)
     standby.power_off()
     delete_data(standby)
-    write(standby, "pgdata.new")
+    write(standby, leftover)
     standby.power_on()
     fleet.wait(60)
 
@@ -114,6 +126,59 @@ def test_an_unfinished_copy_does_not_count_as_data(fleet, environ):
     assert result.returncode == 0
     assert "does not have the current data" in result.stderr
     assert list_data(standby, NAME) == {"1"}
+
+
+def test_a_recovery_waits_for_a_long_restore(fleet, environ, monkeypatch):
+    leader, standby = start_group(fleet, environ)
+    lose_leader_in_restore(fleet, leader)
+    monkeypatch.setattr(data_worker, "TASK_S", (200, 200))
+
+    assert recover(standby).returncode == 0
+
+    assert is_serving_leader(standby)
+    leader.power_on()
+    fleet.until("the lost host reports its data", lambda: has_reported_kept_data(leader))
+
+
+def test_a_group_whose_disks_are_all_missing_restores_nothing_unasked(fleet, environ):
+    start_group(fleet, environ)
+    for host in fleet.hosts:
+        host.power_off()
+        delete_data(host)
+    for host in fleet.hosts:
+        host.power_on()
+
+    fleet.wait(180)
+
+    assert not any(host.process(NAME) or list_data(host, NAME) for host in fleet.hosts)
+
+
+def test_a_complete_group_starts_whatever_the_location_has(fleet, environ):
+    start_group(fleet, environ)
+    (saved,) = (
+        items for (place, _), items in fleet.data_worker.backups.items() if LOCATION in place
+    )
+    task = structs.replace(saved[-1].task, generation=20300101000000)
+    saved.append(dataclasses.replace(saved[-1], task=task))
+    for host in fleet.hosts:
+        host.power_off()
+    for host in fleet.hosts:
+        host.power_on()
+
+    fleet.until("both run", lambda: all(host.process(NAME) for host in fleet.hosts))
+
+
+def test_one_of_two_lost_hosts_brings_the_data_back(fleet, environ):
+    leader, standby = start_group(fleet, environ, "three hosts", has_location=False)
+    lose_leader_in_restore(fleet, leader)
+    (other,) = set(fleet.hosts) - {leader, standby}
+    other.power_off()
+    fleet.wait(60)
+    assert recover(standby).returncode != 0
+
+    leader.power_on()
+
+    fleet.until("it leads again", lambda: is_serving_leader(leader))
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
@@ -168,8 +233,7 @@ def test_a_host_that_returns_with_a_missed_restore_does_not_undo_a_recovery(flee
     assert list_data(survivor, NAME) == {"1", "2"}
     assert all(host.process(NAME) for host in fleet.hosts)
     assert len(survivor.internals.leases.list_elector_ids(GROUP)) == 2
-    problems = [row for row in lost.send_command("events") if row["is_problem"]]
-    assert any("outdated-" in row["what"] for row in problems)
+    assert has_reported_kept_data(lost)
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

@@ -14,6 +14,7 @@ and the general rules in table.py apply.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -203,12 +204,12 @@ async def recover_election(
         for members in (plan.lost, plan.electors)
     )
     if request.lost is None:
-        holders = host.data_guard.list_holders(group.service)
+        data = host.data_guard.summarize_data(group.service)
         return RecoveredElection(
             lost=lost,
             electors=electors,
             election=describe_election(host, group),
-            known_loss=describe_loss(leases, group, plan, holders),
+            known_loss=describe_loss(leases, group, plan, data),
         )
     if remaining_s := measure_wait_s(leases, plan):
         say(f"waiting {remaining_s:.0f} s until the last lease has expired")
@@ -408,6 +409,25 @@ async def store_orders(host: Host, group: ServiceGroup, orders: LeaseOrders) -> 
     host.changed.notify_all()
 
 
+async def wait_for_restore(
+    host: Host,
+    group: ServiceGroup,
+    has_taken_over: Callable[[], bool],
+    wait_s: float,
+    say: ProgressCallback,
+) -> None:
+    """Wait for as long as a new leader needs to restore the data, if it begins within `wait_s`."""
+
+    def is_restoring() -> bool:
+        data = host.data_guard.summarize_data(group.service)
+        return data is not None and data.is_transferring and not has_taken_over()
+
+    await host.changed.wait_until(lambda: is_restoring() or has_taken_over(), wait_s)
+    while is_restoring():
+        say(f"the new leader of {group} is getting its data from the backup location")
+        await host.changed.wait_until(lambda: not is_restoring(), wait_s)
+
+
 async def wait_for_new_leader(
     host: Host,
     group: ServiceGroup,
@@ -422,6 +442,7 @@ async def wait_for_new_leader(
     A running service must also accept its new role. It may decline, as a lagging database does.
     With `must_serve`, so must a service that is not running yet.
     """
+    may_wait_longer = must_serve and wait_s is None
     wait_s = 3 * get_lease_duration_s(host, group) if wait_s is None else wait_s
     running_ids = {member.sys.member_id for member in host.census.serving_members(group)}
 
@@ -438,6 +459,9 @@ async def wait_for_new_leader(
         terms = (member.accepted_term for member in host.census.members(group))
         return leader_id.hex() not in running_ids or current_token in terms
 
+    data = host.data_guard.summarize_data(group.service) if may_wait_longer else None
+    if data is not None and data.has_backup_location:
+        await wait_for_restore(host, group, has_taken_over, wait_s, say)
     if wait_s > 0 and not await host.changed.wait_until(has_taken_over, wait_s):
         if has_new_leader():
             raise UnavailableError(

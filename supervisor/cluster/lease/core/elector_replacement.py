@@ -5,7 +5,8 @@ The electors are the hosts that vote on a service group's leader. Together they 
   elector is removed.
 - Without a successor, an elector that might still vote is better than none. One that is *lost*,
   because it has left or is about to, is removed if the others then tolerate more failures.
-- An electorate that has shrunk in that way grows back to its full size. Any size on the way is odd.
+- An electorate that has shrunk in that way grows back to its full size. Any size on the way is odd,
+  except in a recovery, in which a returning member may be the only one that can lead.
 - The successor must have a ready service, and comes from the zone with the fewest other electors.
 - The leader makes the changes. It never removes itself, but hands over its lease first (see
   eligibility.py).
@@ -41,7 +42,8 @@ def choose_next_electors(
         return _remove_first(members, departing, leader)
     candidates = [member for member in eligible if member not in members and member not in leaving]
     missing_count = electorate.full_size - len(members)
-    may_grow = missing_count == 1 or (missing_count > 0 and (is_even or len(candidates) > 1))
+    avoids_even_size = missing_count == 1 or is_even or len(candidates) > 1
+    may_grow = missing_count > 0 and (avoids_even_size or electorate.is_recovering)
     if candidates and (departing or may_grow) and len(members) < LEASE_ELECTORS_MAX:
         remaining_zones = [zones.get(member, "") for member in members if member not in leaving]
         successor = min(

@@ -48,8 +48,8 @@ class Generation(Struct, frozen=True, order=True, omit_defaults=True):
 
     @property
     def is_recovery(self) -> bool:
-        """Whether it began with the data of a group's sole survivor."""
-        return self.token.startswith(RECOVERED_PREFIX)
+        """Whether it began after an operator had confirmed the loss of a group's members."""
+        return self.token.removeprefix(REPLACED_PREFIX).startswith(RECOVERED_PREFIX)
 
 
 FIRST_GENERATION: Final = Generation()
@@ -139,6 +139,7 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
         timeline: While its PostgreSQL waits for an upgrade, that server's timeline, or 0 if it was
             a standby.
         is_emptied: Whether the service runs, but would not start again because its files are gone.
+        is_transferring: Whether the host is restoring, converting, sending or receiving the data.
     """
 
     known: Generation | None = None
@@ -146,6 +147,7 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     staged: str = ""
     timeline: int | None = None
     is_emptied: bool = False
+    is_transferring: bool = False
     request: CopyRequest | None = None
     offer: CopyOffer | None = None
     offer_problem: str = ""

@@ -11,8 +11,8 @@ A new instance gets the data from a live member if there is one, and otherwise f
   *founder* is a leader all of whose fellow members are empty.
 - It is *separate* if each instance has its own, so that no instance's data outdates another's.
 - A directory that is behind its own backups has been *reverted*, as by a disk's snapshot.
-- Hosts that return together may all have missed a generation. A leader therefore *compares* its
-  data with the backup location before its first start.
+- A member that is absent now may have continued alone while the others were off. Their leader
+  therefore *compares* its data with the backup location before its first start.
 - For a later major version of PostgreSQL, all holders stop, and the last primary *converts* its
   data into the next generation. That is the member with the highest *timeline*.
 """
@@ -63,6 +63,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     holders: tuple[Holder, ...] = ()
     leader: Leader = Leader.OTHER
     has_serving_peer: bool = False
+    has_absent_member: bool = False
     is_loss_confirmed: bool = False  # Whether the group is to do without its unreachable hosts.
     # This host:
     is_assigned: bool = True
@@ -136,7 +137,8 @@ def decide(seen: Situation) -> Verdict:
         return verdict
     if seen.can_be_reverted and seen.is_behind_backups:
         return Verdict.REVERTED
-    must_compare = seen.has_backups and (seen.can_be_reverted or seen.is_leading)
+    may_be_superseded = seen.is_leading and seen.has_absent_member
+    must_compare = seen.has_backups and (seen.can_be_reverted or may_be_superseded)
     return Verdict.COMPARE if must_compare and seen.is_uncompared else Verdict.START
 
 

@@ -37,7 +37,7 @@ from supervisor.features.fleet.fleet_view import FleetView
 from supervisor.features.fleet.replacements import undo_data_renames
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
-from supervisor.service.data.guard import DataGuard, DataObstacle
+from supervisor.service.data.guard import DataGuard, DataObstacle, DataSummary
 from supervisor.service.error_isolation import LoopErrorBoundary
 from supervisor.service.instance import Service
 
@@ -124,8 +124,22 @@ class DataKeeper(HostPart, DataGuard):
             service.preparation.data_obstacle if name is None else self.find(name).find_obstacle()
         )
 
-    def list_holders(self, name: str) -> set[str] | None:
-        return self._services[name].list_holders() if name in self._services else None
+    def has_lost_data(self, name: str) -> bool:
+        return name in self._services and self._services[name].has_lost_data()
+
+    def summarize_data(self, name: str) -> DataSummary | None:
+        view = self.read_view(name)
+        if name not in self._services or not self._services[name].has_had_data(view):
+            return None
+        reports = view.read_all_reports(name)
+        return DataSummary(
+            holders=frozenset(view.list_switched_members()),
+            is_transferring=any(
+                report.is_transferring and view.is_reachable(key) for key, report in reports.items()
+            ),
+            has_backup_location=name in view.declaration.backups.services,
+            saved=self.build_status(name).saved,
+        )
 
     def describe_migration(self, name: str) -> str:
         """Return why replaced data lacks a service's migrations, or "" if it does not."""

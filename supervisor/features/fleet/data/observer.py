@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,8 +27,8 @@ from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
 
 WAL_SEGMENT: Final = re.compile("[0-9A-F]{24}")
-# PostgreSQL's hooks discard these if there is no data beside them, as after an interrupted copy.
-POSTGRESQL_LEFTOVERS: Final = ("pgdata.new", "backup.tmp", "member-ids", "replicas")
+# PostgreSQL's hooks create or copy the data unless one of these exists, whatever else is left.
+POSTGRESQL_DATA: Final = re.compile(r"pgdata(\.verified)?")
 
 
 def get_kind(prepared: PreparedRelease | None) -> str:
@@ -51,12 +52,12 @@ def has_data(service: Service, prepared: PreparedRelease | None) -> bool:
     return find_data_file(service) is not None
 
 
-def is_empty_standby(service: Service | None) -> bool:
-    """Return whether a member of a PostgreSQL group has yet to complete its copy of the data."""
-    if service is None or service.spec.topology is not Topology.LEADER:
-        return False
-    is_empty = is_data_dir_empty(get_data_dir(service), ignoring=POSTGRESQL_LEFTOVERS)
-    return is_empty and service.spec.ident.name == "postgresql"
+def is_empty(service: Service, prepared: PreparedRelease | None) -> bool:
+    directory = get_data_dir(service)
+    if get_kind(prepared) == "postgresql":
+        with suppress(OSError):
+            return not any(POSTGRESQL_DATA.fullmatch(path.name) for path in directory.iterdir())
+    return is_data_dir_empty(directory)
 
 
 def find_data_file(service: Service) -> Path | None:
@@ -86,7 +87,6 @@ def observe(
     has_leader = service.spec.topology is Topology.LEADER
     serving = view.host.census.serving_members(view.group)
     own_backups = config.get("backup") if kind == "postgresql" else None
-    leftovers = POSTGRESQL_LEFTOVERS if kind == "postgresql" else ()
     return Situation(
         kind=kind,
         is_replicated=has_leader and prepared is not None and prepared.templates.uses_founder,
@@ -101,9 +101,10 @@ def observe(
         leader=_observe_leader(view, service) if has_leader else Leader.OTHER,
         has_serving_peer=any(member.sys.member_id != view.own_id for member in serving),
         is_loss_confirmed=bool(view.host.leases.get_recovery_term(service.spec.service_group)),
+        has_absent_member=has_leader and _has_absent_member(view, service),
         is_assigned=view.is_assigned(view.own_id),
         is_running=service.machine.state in UP_STATES,
-        is_empty=is_data_dir_empty(get_data_dir(service), ignoring=leftovers),
+        is_empty=is_empty(service, prepared),
         is_listed=view.own_id in view.list_receivers(view.name),
         held=marked or local.held,
         is_retired=local.is_retired,
@@ -135,6 +136,12 @@ def _observe_timeline(view: RingView, service: Service, prepared: PreparedReleas
     # A segment's name begins with its timeline.
     names = (path.name for path in (directory / "pg_wal").glob("?" * 24))
     return max((int(name[:8], 16) for name in names if WAL_SEGMENT.fullmatch(name)), default=0)
+
+
+def _has_absent_member(view: RingView, service: Service) -> bool:
+    electors = view.host.leases.list_elector_ids(service.spec.service_group)
+    present = {member.hex() for member in view.host.ring.get_responsive_member_ids()}
+    return not present.issuperset((*electors, *view.list_receivers(view.name)))
 
 
 def _observe_leader(view: RingView, service: Service) -> Leader:

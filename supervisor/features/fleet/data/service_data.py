@@ -57,6 +57,7 @@ from supervisor.features.fleet.data.standby_log import StandbyLog
 from supervisor.features.fleet.data.worker import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
+from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.data.guard import DataObstacle
@@ -121,10 +122,11 @@ class ServiceData:
         local = view.records.get(self._name)
         return DataReport(
             known=local.known,
-            holds_known=local.holds_known and not observer.is_empty_standby(self.service),
+            holds_known=local.holds_known and (local.has_had_files or not self._is_empty_member()),
             staged=local.staged,
             timeline=self._timeline,
             is_emptied=self._is_running_emptied,
+            is_transferring=self.is_transferring,
             request=self._request,
             offer=self._handover.offer if self._handover else None,
             offer_problem=self._handing_over.problem,
@@ -221,10 +223,20 @@ class ServiceData:
         # Without a fleet file, nothing could say that other kinds of data are disposable.
         return seen if "." not in self._name or seen.kind in SQL_SERVERS else None
 
-    def list_holders(self) -> set[str] | None:
-        view = self._read_view()
-        is_protected = self._is_guarded(view) and view.known is not None
-        return view.list_switched_members() if is_protected else None
+    def has_had_data(self, view: RingView) -> bool:
+        return self._is_guarded(view) and view.known is not None
+
+    def has_lost_data(self) -> bool:
+        return self._is_empty_member() and self.has_had_data(self._read_view())
+
+    def _is_empty_member(self) -> bool:
+        """Return whether this host is a member of a replicated group, but has no data."""
+        service = self.service
+        if service is None or service.spec.topology is not Topology.LEADER:
+            return False
+        prepared = service.run.prepared or service.preparation.waiting_release
+        is_replicated = prepared is not None and prepared.templates.uses_founder
+        return is_replicated and observer.is_empty(service, prepared)
 
     def find_obstacle(self) -> DataObstacle | None:
         view = self._read_view()
@@ -438,8 +450,9 @@ class ServiceData:
         await run_task(self._host, task)
         self._begin_generation(f"converted to PostgreSQL {view.settings.upgrade_to}")
 
-    def _begin_restored_generation(self, point: RestorePoint) -> None:
-        self._begin_generation(describe_restore(point), point.newest_generation, REPLACED_PREFIX)
+    def _begin_restored_generation(self, point: RestorePoint, seen: Situation) -> None:
+        prefix = REPLACED_PREFIX + (RECOVERED_PREFIX if seen.is_loss_confirmed else "")
+        self._begin_generation(describe_restore(point), point.newest_generation, prefix)
 
     def _begin_generation(self, origin: str, stored_number: int = 0, prefix: str = "") -> None:
         """Make the staged data the latest generation. `stored_number` is the location's latest."""
@@ -455,7 +468,7 @@ class ServiceData:
         if point is None or (is_stateless and seen.known is None):
             self._empty_place = view.declaration.backups.place
         else:
-            self._begin_restored_generation(point)
+            self._begin_restored_generation(point, seen)
 
     async def restore(self, wish: Stage, job_wait_s: float, say: ProgressCallback) -> RestorePoint:
         """Restore what an operator has chosen. The switch follows in the background."""
@@ -487,7 +500,7 @@ class ServiceData:
                 raise NotFoundError(self._name, "has no backup", next="stead backup --list")
             if not wish.dry_run:
                 async with self._client_pause.hold(job_wait_s, say):
-                    self._begin_restored_generation(point)
+                    self._begin_restored_generation(point, seen)
             return point
         finally:
             self._is_restoring = False

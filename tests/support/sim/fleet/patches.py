@@ -177,7 +177,10 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
         },
         exit_watchdog: {"in_time": lambda: asyncio.sleep(0)},
         # The test service reports to the tests through these files, which are not its data.
-        observer: {"NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}")},
+        observer: {
+            "NOT_DATA": re.compile(f"(up|notes)$|{observer.NOT_DATA.pattern}"),
+            "POSTGRESQL_DATA": re.compile(f"up|notes|[0-9]+|{observer.POSTGRESQL_DATA.pattern}"),
+        },
         daemon: {
             "ControlServer": NoControlServer,
             "Depots": create_depots,
