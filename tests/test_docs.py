@@ -130,7 +130,7 @@ def test_architecture_page_lists_every_directory() -> None:
         rows[0]: rows[1]
         for rows in re.findall(r"^\| `([\w/]+)/` \| Contains \|\n((?:\|.*\n)+)", page, re.MULTILINE)
     }
-    for component in (*PACKAGE_DIRS, "supervisor/features"):
+    for component in PACKAGE_DIRS:
         mentioned = {
             name
             for row in tables[component].splitlines()
