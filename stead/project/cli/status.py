@@ -24,7 +24,7 @@ from steadlib.cli.options import json_option
 from steadlib.cli.problems import show_problem
 from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from supervisor.base import clock
-from supervisor.features.notifications import message
+from supervisor.model.secrets import webhook
 from supervisor.features.projects.checks import (
     VERDICTS,
     VISITOR_EFFECTS,
@@ -169,7 +169,7 @@ def build_overview(hosts: Hosts, host: Host, examination: Examination) -> dict[s
             overview["backup_notes"] = list(backup.notes)
     if examination.losses:
         overview["data_at_risk"] = [loss.summary for loss in examination.losses]
-    has_webhook = message.URL_SECRET_NAME in host.list_secrets(message.SECRETS_GROUP)
+    has_webhook = webhook.URL_SECRET_NAME in host.list_secrets(webhook.SECRETS_GROUP)
     overview["notifications"] = (
         "sent to a webhook"
         if has_webhook

@@ -47,7 +47,7 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.features.notifications import message
+from supervisor.model.secrets import webhook
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.config import ChangeSecretReaders
@@ -275,7 +275,7 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
             other_projects.discard(hosts.project.service)
             groups = list(list_project_groups(hosts.project.service))
             if not other_projects:
-                groups += [PROXY_GROUP, message.SECRETS_GROUP]
+                groups += [PROXY_GROUP, webhook.SECRETS_GROUP]
             revoke_secret_access(hosts, member.member_id, groups)
             warn_about_exposed_secrets(hosts, member.login)
             # A host that is not forgotten must be able to rejoin, so that it can be stopped.
@@ -374,7 +374,7 @@ def remove(hosts: Hosts, host: Host) -> bool:
         services_to_unload += [
             name for name in (WEB_SERVER, NETWORK_SERVICE) if name in host.services
         ]
-        groups += [PROXY_GROUP, message.SECRETS_GROUP]
+        groups += [PROXY_GROUP, webhook.SECRETS_GROUP]
     for name in services_to_unload:
         host.send(UnloadService(name=name))
     host.refresh_services()

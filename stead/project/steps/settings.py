@@ -22,7 +22,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConfigError
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
-from supervisor.features.notifications import message
+from supervisor.model.secrets import webhook
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,
@@ -168,8 +168,8 @@ def can_read_secrets(host: Host, group: str) -> bool:
 
 def share_webhook_secrets(hosts: Hosts) -> None:
     """Share the webhook's secrets with the project's hosts, if one of them can read them."""
-    if any(can_read_secrets(host, message.SECRETS_GROUP) for host in hosts.connected):
-        share_secrets(hosts, message.SECRETS_GROUP)
+    if any(can_read_secrets(host, webhook.SECRETS_GROUP) for host in hosts.connected):
+        share_secrets(hosts, webhook.SECRETS_GROUP)
 
 
 def start_and_supply_missing_values[T](hosts: Hosts, host: Host, start: Callable[[], T]) -> T:
