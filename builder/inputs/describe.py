@@ -70,7 +70,7 @@ class BuildInputs:
         search_path = options.environ.get("PATH") or HOST_PATH
         steps = read_steps(place, plan)
         settings |= _stamp_programs(steps, search_path)
-        patterns = host_files.find_copied_patterns(steps)
+        patterns = host_files.find_copied_patterns(steps, is_sandboxed=self.is_sandboxed)
         for lock in plan.locks:
             if lock.interpreter:  # The build copies this machine's Python and its libraries.
                 patterns.add(host_files.LINKER_CACHE)

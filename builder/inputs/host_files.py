@@ -32,15 +32,21 @@ def list_changed_files(digests: Mapping[str, str]) -> list[str]:
     return [path for path, digest in digests.items() if hash_host_file(path) != digest]
 
 
-def find_copied_patterns(steps: str) -> set[str]:
-    """Return glob patterns for the system's files that commands such as `cp` name."""
+def find_copied_patterns(steps: str, *, is_sandboxed: bool) -> set[str]:
+    """Return glob patterns for this machine's files that commands such as `cp` name and can see."""
     return {
         f"{path}*" if variable else path
         for line in steps.replace("\\\n", " ").splitlines()
         if COPY_COMMAND.search(line)
         for path, variable in ABSOLUTE_PATH.findall(line)
-        if is_under(path, (*SYSTEM_DIRS, "/etc", "/opt"))
+        if _is_visible(path, is_sandboxed=is_sandboxed)
     }
+
+
+def _is_visible(path: str, *, is_sandboxed: bool) -> bool:
+    if is_sandboxed:
+        return is_under(path, (*SYSTEM_DIRS, "/etc", "/opt"))
+    return not is_under(path, ("/dev", "/proc", "/sys"))
 
 
 def stamp_files(pattern: str) -> str:

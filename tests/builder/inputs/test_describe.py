@@ -164,12 +164,12 @@ def test_a_rebuild_names_the_input_but_stores_no_passed_value(repository: Reposi
 
 
 @pytest.mark.slow
-def test_steps_that_leave_the_sandbox_are_not_cached(repository: Repository) -> None:
+def test_a_changed_host_file_rebuilds_a_plan_without_the_sandbox(repository: Repository) -> None:
     repository.write("../host/x", "first")
     app = write_plan(repository, TOML_PLAN, f"cp -R {repository.base}/host $out/")
-    repository.build(app)
+    repository.build(app, sandbox=False)
     repository.write("../host/x", "second")
-    assert not repository.build(app, if_changed=True).reused
+    assert not repository.build(app, if_changed=True, sandbox=False).reused
 
 
 def test_a_sparse_checkout_is_never_packaged_silently(repository: Repository) -> None:
