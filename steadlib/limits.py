@@ -211,6 +211,7 @@ CONTROL_REPLY_MAX: Final = 4 * MIB
 CONTROL_REQUEST_S: Final = 5.0  # The timeout for receiving a complete request.
 # How long a command waits for its result. This covers a start deadline followed by a stop.
 COMMAND_WAIT_S: Final = 120.0
+FLEET_WAIT_S: Final = 600.0  # A fleet's hosts download packages, and then restart in turns.
 # The size at which the decision journal is rotated. One older file is kept.
 JOURNAL_MAX: Final = 4 * MIB
 # The timeout for stopping all services at shutdown. It is below the holder's HOLDER_STOP_S.

@@ -12,7 +12,7 @@ from typing import Final
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.present_secrets import name_present_value
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.notifications.message import SECRETS_GROUP, URL_SECRET_NAME
 
 WEBHOOK_KEY: Final = f"{SECRETS_GROUP}:{URL_SECRET_NAME}"

@@ -1,4 +1,4 @@
-"""Plan and make the changes to the certificate authority (CA) of a fleet's reverse proxy.
+"""Plan the changes to the certificate authority (CA) of a fleet's reverse proxy.
 
 - A fleet with `domains` gets the CA in `certificates`, or else Let's Encrypt. If the file has never
   had that key, a CA that the ring already has stays. The same goes for `certificates-trust`.
@@ -19,18 +19,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from msgspec import Struct
-from msgspec.structs import replace
-
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned
-from stead.fleet.ring import Ring
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.plan_steps import (
+    CertificateStep,
+    DiscardCertificates,
+    SetCertificateAuthority,
+    ShareCertificate,
+)
 from stead.fleet.secrets.inputs import Inputs, list_access
-from stead.fleet.steps import Step, StepLog
 from stead.hosts.authority_change import UNTRUSTED_AUTHORITIES, find_affected_names
 from stead.hosts.operations import ChooseAuthority
 from stead.hosts.site_settings import DEFAULT_AUTHORITY, NO_AUTHORITY
-from steadlib.errors import UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.certificates.core.documents import (
     ACCOUNT_SECRET,
@@ -43,62 +44,40 @@ from supervisor.features.certificates.core.documents import (
 from supervisor.features.certificates.messages import (
     CertificateList,
     ChangeCertificateHosts,
-    ListCertificates,
 )
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.restrictions import is_certificate_secret
-
-
-class Sharing(Struct, frozen=True, kw_only=True):
-    """New readers for a restricted certificate, which the member `contact` can read."""
-
-    step: Step
-    request: ChangeCertificateHosts
-    contact: str
-
-
-class CertificatePlan(Struct, frozen=True, kw_only=True):
-    """The steps for certificates. `contact` is the member that receives `choice`."""
-
-    discard_step: Step | None = None
-    lost_keys: tuple[str, ...] = ()  # The secrets to discard.
-    stored_keys: tuple[str, ...] = ()  # All secrets of the proxy.
-    authority_step: Step | None = None
-    choice: ChooseAuthority | None = None
-    contact: str = ""
-    sharings: tuple[Sharing, ...] = ()
-
-    @property
-    def steps(self) -> list[Step]:
-        steps = (self.discard_step, *(item.step for item in self.sharings), self.authority_step)
-        return [step for step in steps if step is not None]
 
 
 def needs_certificates(fleet: FleetFile) -> bool:
     return bool(fleet.domains) and fleet.certificates != NO_AUTHORITY
 
 
-def fetch_certificates(ring: Ring, inputs: Inputs) -> CertificateList:
-    if needs_certificates(inputs.fleet) and inputs.state.get_group(PROXY_GROUP).secrets:
-        return ring.send(ListCertificates(group=PROXY_GROUP))
-    return CertificateList(rows=[])
-
-
-def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePlan:
+def plan_certificates(inputs: Inputs, listing: CertificateList) -> Iterator[CertificateStep]:
     """Plan the discards, the new readers and any new CA. `listing` has the present ones."""
-    fleet, state = inputs.fleet, inputs.state
-    if not needs_certificates(fleet):
-        return CertificatePlan(sharings=tuple(_plan_sharings(inputs)))
+    if not needs_certificates(inputs.fleet):
+        yield from _plan_sharings(inputs)
+        return
+    if lost_keys := _list_lost_keys(inputs):
+        names = summarize_names(lost_keys)
+        reason = f"no remaining host can read {names}; new ones will be issued"
+        yield DiscardCertificates(
+            lines=(PlanLine("discard", "certificates", reason, is_removal=True),),
+            lost_keys=lost_keys,
+            stored_keys=tuple(inputs.state.get_group(PROXY_GROUP).secrets),
+        )
+    yield from _plan_sharings(inputs)
+    yield from _plan_authority(inputs, listing, lost_keys)
+
+
+def _plan_authority(
+    inputs: Inputs, listing: CertificateList, lost_keys: tuple[str, ...]
+) -> Iterator[SetCertificateAuthority]:
     # This import is slow, and most fleets without domains never need it.
     from stead.hosts.certificates import describe_authority
 
-    secrets, lost_keys = state.get_group(PROXY_GROUP).secrets, _list_lost_keys(inputs)
-    plan = CertificatePlan(
-        discard_step=_build_discard_step(lost_keys),
-        lost_keys=lost_keys,
-        stored_keys=tuple(secrets),
-        sharings=tuple(_plan_sharings(inputs)),
-    )
+    fleet, state = inputs.fleet, inputs.state
+    secrets = state.get_group(PROXY_GROUP).secrets
     authority = fleet.certificates or DEFAULT_AUTHORITY
     # The ring's account at its CA is a secret. It counts as absent if it, or the secret with the
     # DNS provider's settings, is lost.
@@ -109,11 +88,11 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
         if not (fleet.certificates or state.fleet.declaration.certificates):
             authority = listing.authority.directory
         if _is_in_force(listing, authority, inputs):
-            return plan
+            return
     access = list_access(inputs)[PROXY_GROUP]
     readers = access.list_first_readers()
     if not readers and account is None:
-        return plan  # No host of the proxy is in the ring yet.
+        return  # No host of the proxy is in the ring yet.
     rows = list(listing.rows) if account is not None else []
     affected = find_affected_names(rows, fleet.domains, _list_former_domains(inputs))
     renewed = (*affected.existing, *affected.of_other_services)
@@ -122,17 +101,13 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
         reason += f"; it first issues those of {summarize_names(renewed)}"
     # Hosts accept a new account only from a reader of the present one.
     contact = inputs.choose_contact(account.readers if account else access.hosts)
-    return replace(
-        plan,
-        authority_step=Step(
-            "change" if account else "add",
-            "certificate authority",
-            reason,
-            # The operator must confirm a CA that browsers do not trust, or one that affects the
-            # domains of services outside the file.
-            is_removal=bool(renewed)
-            and (authority in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)),
-        ),
+    # The operator must confirm a CA that browsers do not trust, or one that affects the domains of
+    # services outside the file.
+    is_risky = authority in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)
+    action = "change" if account else "add"
+    line = PlanLine(action, "certificate authority", reason, is_removal=bool(renewed) and is_risky)
+    yield SetCertificateAuthority(
+        lines=(line,),
         choice=ChooseAuthority(
             PROXY_GROUP,
             authority,
@@ -141,7 +116,7 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> CertificatePl
             renew=renewed,
         ),
         # Without that member's control socket, the responding host gets the request.
-        contact=contact if contact in inputs.sockets else state.facts.member_id,
+        member_id=contact if contact in inputs.sockets else state.facts.member_id,
     )
 
 
@@ -157,7 +132,7 @@ def _is_in_force(listing: CertificateList, authority: str, inputs: Inputs) -> bo
     return uses_authority(listing, authority, trusted_cas)
 
 
-def _plan_sharings(inputs: Inputs) -> Iterator[Sharing]:
+def _plan_sharings(inputs: Inputs) -> Iterator[ShareCertificate]:
     """Yield the proxy's hosts that must be added to each restricted certificate."""
     fleet, state = inputs.fleet, inputs.state
     secrets = state.get_group(PROXY_GROUP).secrets
@@ -170,12 +145,13 @@ def _plan_sharings(inputs: Inputs) -> Iterator[Sharing]:
         if added and (contact := inputs.choose_contact(secret.readers)):
             kept = set(secret.readers).difference(state.fleet.declaration.former_hosts)
             hosts = state.name_members(added)
-            yield Sharing(
-                step=Step("add", f"readers of the certificate for {name}", "they serve it", hosts),
+            subject = f"readers of the certificate for {name}"
+            yield ShareCertificate(
+                lines=(PlanLine("add", subject, "they serve it", hosts),),
                 request=ChangeCertificateHosts(
                     group=PROXY_GROUP, names=[name], hosts=sorted(kept | added)
                 ),
-                contact=contact,
+                member_id=contact,
             )
 
 
@@ -196,31 +172,6 @@ def _list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
     )
 
 
-def _build_discard_step(lost_keys: tuple[str, ...]) -> Step | None:
-    if not lost_keys:
-        return None
-    reason = f"no remaining host can read {summarize_names(lost_keys)}; new ones will be issued"
-    return Step("discard", "certificates", reason, is_removal=True)
-
-
 def _list_former_domains(inputs: Inputs) -> list[str]:
     sites = inputs.state.fleet.declaration.sites.values()
     return [domain for site in sites for domain in site.domains]
-
-
-def run_certificate_steps(ring: Ring, plan: CertificatePlan, log: StepLog) -> None:
-    if plan.discard_step is not None:
-        from stead.hosts.certificates import discard_secrets
-
-        with log.running(plan.discard_step):
-            discard_secrets(ring, plan.lost_keys, plan.stored_keys)
-    for sharing in plan.sharings:
-        with log.running(sharing.step):
-            ring.send_to(sharing.contact, sharing.request)
-    if plan.authority_step is not None and plan.choice is not None:
-        with log.running(plan.authority_step):
-            try:
-                ring.choose_authority(plan.contact, plan.choice)
-            except UnavailableError as error:
-                error.next = "check DNS, port 80 and certificates in [fleet]"
-                raise

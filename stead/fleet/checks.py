@@ -9,7 +9,8 @@ it puts each service. A *draft* is a group's spec and configuration, which a hos
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import json
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from itertools import combinations
@@ -19,7 +20,7 @@ from hart.bundle import find_cycle
 from hart.toml import loads
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import assign_roles, name_hosts, place_services
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError, ConflictError, FormatError, InputError, LimitError
 from steadlib.limits import SERVICES_MAX
 from steadlib.spelling import did_you_mean
@@ -223,3 +224,28 @@ def find_listener(verdict: GroupVerdict) -> Listener:
         if not (address := ip_address(value)).is_unspecified:
             return Listener(ports, str(address), key)
     return Listener(ports)
+
+
+def find_invalid_groups(
+    fleet: FleetFile, drafts: Mapping[str, GroupDraft], verdicts: Mapping[str, GroupVerdict]
+) -> Iterator[ConfigError]:
+    """Yield an error for each invalid group, which names its tables."""
+    for group, draft in drafts.items():
+        if group in verdicts and (error := verdicts[group].error):
+            tables = [f"[service.{group.partition('.')[0]}]"] if draft.spec else []
+            if draft.config or not draft.spec:
+                tables.append(f'[config."{group}"]')
+            place = f"{fleet.source} {' with '.join(tables)}"
+            remedy = "correct the file and apply it again"
+            if missing_binds := verdicts[group].missing_binds:
+                remedy = _suggest_binds(fleet, group.partition(".")[0], missing_binds)
+            yield ConfigError(place, error, next=remedy)
+
+
+def _suggest_binds(fleet: FleetFile, service: str, missing_binds: Sequence[str]) -> str:
+    """Show a service's complete `binds` line. A bind is assumed to mean the service of its name."""
+    present = [str(bind) for bind in fleet.services[service].spec.binds]
+    groups = {name: str(entry.spec.service_group) for name, entry in fleet.services.items()}
+    added = [f"{name}:{groups.get(name, 'SERVICE.GROUP')}" for name in missing_binds]
+    line = f"binds = {json.dumps(present + added)}"
+    return f"set {line} in [service.{service}]"

@@ -11,7 +11,7 @@
   release changes.
 - A clone is also outdated if a release changes, and a submodule in its sources lacks the commit
   that the clone records for it.
-- An outdated clone adds a step to the plan, which needs confirmation like a removal.
+- An outdated clone adds a line to the plan, which needs confirmation like a removal.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead import clones
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
 from steadlib.files import translate_os_errors
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import FACT_NAME_MAX
@@ -63,8 +63,8 @@ class Clone(Struct, frozen=True):
 
     def plan_undo(
         self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
-    ) -> list[Step]:
-        """Return the steps that confirm what applying this clone would undo."""
+    ) -> list[PlanLine]:
+        """Return the lines that confirm what applying this clone would undo."""
         missing = self.find_missing_revision(history, keeps_releases=keeps_releases)
         submodules = () if keeps_releases else self.outdated_submodules
         return [*_plan_missing_revision(missing), *map(_plan_outdated_submodule, submodules)]
@@ -119,8 +119,8 @@ def hash_text(text: str) -> str:
     return sha256("\n".join(text.splitlines()).encode(errors="replace")).hexdigest()
 
 
-def _plan_missing_revision(missing: FleetRevision | None) -> list[Step]:
-    """Return the step that confirms undoing a revision which the clone lacks, if there is one."""
+def _plan_missing_revision(missing: FleetRevision | None) -> list[PlanLine]:
+    """Return the line that confirms undoing a revision which the clone lacks, if there is one."""
     if missing is None or missing.checkout is None:
         return []
     reason = (
@@ -128,12 +128,14 @@ def _plan_missing_revision(missing: FleetRevision | None) -> list[Step]:
         "which your checkout does not include"
     )
     advice = "run git pull, and apply the file again"
-    return [Step("undo", f"revision {missing.revision}", reason, is_removal=True, advice=advice)]
+    return [
+        PlanLine("undo", f"revision {missing.revision}", reason, is_removal=True, advice=advice)
+    ]
 
 
-def _plan_outdated_submodule(path: str) -> Step:
+def _plan_outdated_submodule(path: str) -> PlanLine:
     reason = "your checkout of it does not include the commit that the repository records"
     advice = f"run {FETCH_COMMAND}, and apply the file again"
-    return Step(
+    return PlanLine(
         "undo", f"the update of the submodule {path}", reason, is_removal=True, advice=advice
     )

@@ -20,8 +20,9 @@ from typing import Any
 from hart.config.layers import dotted, merge
 from hart.config.secret_reference import KEY, RING, SecretReference, is_reference, references
 from hart.toml import dumps, loads
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.fleet_file import FleetFile, SecretKey
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import AppliedConfig, CurrentHost, plan_config_steps
 from supervisor.features.fleet.core.comparison import Standing, is_same_config, without_keys
@@ -46,7 +47,7 @@ def list_secret_keys(fleet: FleetFile, group: str) -> list[SecretKey]:
     return [key for key in fleet.secret_keys if key.group == group and key.is_configured]
 
 
-def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
+def build_scopes(fleet: CompletedFleet, state: RingState) -> dict[str, ConfigScope]:
     """Return which keys the file owns, for each group that it configures."""
     tables = {str(group): group for group in fleet.desired.config}
     groups = {*tables, *fleet.implied_values}
@@ -72,7 +73,7 @@ def build_scopes(fleet: FleetFile, state: RingState) -> dict[str, ConfigScope]:
     return dict(sorted(scopes.items()))
 
 
-def build_drafts(fleet: FleetFile, state: RingState) -> dict[str, GroupDraft]:
+def build_drafts(fleet: CompletedFleet, state: RingState) -> dict[str, GroupDraft]:
     """Return the draft of each group of the file."""
     specs = {str(spec.service_group): spec for spec in fleet.desired.services.values()}
     scopes, tables = build_scopes(fleet, state), _build_tables(fleet, state)
@@ -126,7 +127,7 @@ def _build_tables(fleet: FleetFile, state: RingState) -> dict[str, dict[str, obj
     return {step.subject: dict(step.config_table or {}) for step in steps}
 
 
-def describe_unowned_keys(fleet: FleetFile, state: RingState) -> Iterator[str]:
+def describe_unowned_keys(fleet: CompletedFleet, state: RingState) -> Iterator[str]:
     """Yield a note if an older Stead may have set a group's keys from a deleted table."""
     groups = {str(spec.service_group) for spec in fleet.desired.services.values()}
     groups.update(build_scopes(fleet, state))

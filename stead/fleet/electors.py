@@ -13,8 +13,7 @@ supervisor/features/fleet/electors.py).
 - The declaration records the version of the electorate that it overwrites. A manual change after
   that version holds until the file is applied again.
 
-A *step* is one line of the plan that the user confirms. An *instance* is an EC2 instance that has
-proved its role with the role's shared key.
+An *instance* is an EC2 instance that has proved its role with the role's shared key.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ from msgspec import Struct
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import list_pinned, place_services
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from stead.fleet.third_voter import choose_third_voter, runs_on_two_instances
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
@@ -41,13 +40,13 @@ from supervisor.model.spec.spec import Topology
 
 
 class ElectorPlan(Struct, frozen=True):
-    """The electors to declare by group, the steps that this amounts to, and notes for the user.
+    """The electors to declare by group, the lines that this amounts to, and notes for the user.
 
     `drift` has the differences from the file that the declared electors do not resolve.
     """
 
     electors: dict[str, DeclaredElectors]
-    steps: list[Step]
+    lines: list[PlanLine]
     notes: list[str]
     drift: list[str]
 
@@ -75,7 +74,7 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
                 reason = "the file no longer declares them, so they stay as they are"
                 if service.spec.topology is not Topology.LEADER:
                     reason = "the service no longer has a leader"
-                plan.steps.append(Step("change", f"electors of {group}", reason))
+                plan.lines.append(PlanLine("change", f"electors of {group}", reason))
             continue
         choice = choose_electors(fleet, name, declaration, state)
         plan.notes.extend(choice.notes)
@@ -99,8 +98,8 @@ def plan_electors(fleet: FleetFile, declaration: Declaration, state: RingState) 
             third_voter=choice.third_voter,
         )
         plan.electors[group] = declared
-        if step := plan_change(group, previous, declared, state):
-            plan.steps.append(step)
+        if line := plan_change(group, previous, declared, state):
+            plan.lines.append(line)
     return plan
 
 
@@ -134,8 +133,8 @@ def require_leader_to_stay(name: str, group: str, new: Declaration, state: RingS
 
 def plan_change(
     group: str, previous: DeclaredElectors | None, declared: DeclaredElectors, state: RingState
-) -> Step | None:
-    """Return the step that replaces the `previous` declaration, or None if nothing changes."""
+) -> PlanLine | None:
+    """Return the line that replaces the `previous` declaration, or None if nothing changes."""
     current = state.get_group(group).electors
     if differs(declared, current):
         before, reason = current, "they differ from the file"
@@ -160,7 +159,7 @@ def plan_change(
     was_confirmed = was_declared and bool(state.fleet.open_changes)
     names_before = list(state.name_members(before))
     names_after = list(state.name_members(declared.members))
-    return Step(
+    return PlanLine(
         "change",
         f"electors of {group}",
         reason,

@@ -35,7 +35,8 @@ from stead.fleet.electors import choose_instances, would_add_voter
 from stead.fleet.fleet_file import HOST, NAME, to_variable
 from stead.fleet.placement import list_pinned
 from stead.fleet.reboot_keys import list_reboot_settings
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.inputs import render_rule
 from stead.fleet.sites import TRAFFIC_KEY
 from stead.fleet.verdicts import fetch_verdicts

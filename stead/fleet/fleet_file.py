@@ -20,7 +20,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -71,7 +71,6 @@ from steadlib.limits import (
     SERVICES_MAX,
     TRUST_MAX,
 )
-from steadlib.messages import from_plain
 from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.host_plan import (
@@ -83,19 +82,14 @@ from supervisor.cli.host.host_plan import (
 )
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.declaration import (
-    DeclaredBackups,
     DeclaredReboots,
-    ServiceChoices,
 )
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.features.fleet.core.needs import PackageNeeds
-from supervisor.features.fleet.core.service_record import ServiceRecord
 from supervisor.features.notifications.message import (
     SECRETS_GROUP,
     SIGNING_SECRET_NAME,
     URL_SECRET_NAME,
 )
-from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version
 from supervisor.model.spec.spec import (
@@ -172,7 +166,7 @@ class SecretEntry(Struct, frozen=True, kw_only=True):
 
 
 class FleetFile(Struct, frozen=True, kw_only=True):
-    """A parsed fleet file. `source` names the file in messages."""
+    """A parsed fleet file, which `source` names in messages. See also completed_fleet.py."""
 
     source: str
     path: Path
@@ -201,16 +195,6 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     secrets: dict[str, SecretEntry]  # These include the webhook for alerts.
     desired: DesiredHost  # The specs, [config] and [keep], as a host file would have them.
     inherited_addresses: tuple[KeyPath, ...] = ()  # The keys that have production's address.
-    # implied/complete.py fills these in. The values are by group and key path.
-    implied_values: dict[str, dict[tuple[str, ...], object]] = {}
-    implied_secrets: tuple[str, ...] = ()
-    needs: dict[str, PackageNeeds] = {}
-    choices: dict[str, ServiceChoices] = {}
-    # backups/preparation.py fills these in.
-    declared_backups: DeclaredBackups = DeclaredBackups()
-    provided_values: dict[str, str] = {}  # The values of the secrets for backups, by name.
-    saved: dict[str, NewestBackup] = {}  # By service, if the ring may have lost something of it.
-    unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.
 
     @property
     def directory(self) -> Path:
@@ -241,27 +225,12 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         is_top_level = self.environment == PRODUCTION
         return table if is_top_level else f"environments.{self.environment}.{table}"
 
-    def read_saved_record(self, service: str) -> ServiceRecord:
-        """Return the builds and choices that a service's newest backup has recorded."""
-        record = self.saved[service].group.record
-        return from_plain(record, ServiceRecord, thing=f"the backup of {service}")
-
-    def find_saved_value(self, secret: str) -> str | None:
-        """Return the value that a secret has in the newest backup that contains it."""
-        for name, backup in sorted(self.saved.items(), key=lambda item: -item[1].at):
-            group = str(self.services[name].spec.service_group)
-            values = {group: backup.group.secrets, SECRETS_GROUP: backup.group.alerts}
-            for key in self.secrets[secret].keys if secret in self.secrets else ():
-                if key.key in values.get(key.group, {}):
-                    return values[key.group][key.key]
-        return None
-
     def list_own_paths(self) -> list[Path]:
         """Return the paths beside the file that are no sources, although a plan may cover them."""
         tables = (path for path in self.directory.glob("*.toml") if _has_hosts_table(path))
         return [self.path, self.directory / LOCAL_STATE_DIR, *tables]
 
-    def with_releases(self, idents: Mapping[str, Ident]) -> FleetFile:
+    def with_releases(self, idents: Mapping[str, Ident]) -> Self:
         """Return the file with the releases that the plans of these services have become."""
         specs = {}
         for name, ident in idents.items():
@@ -269,7 +238,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
             specs[name] = dataclasses.replace(spec, ident=ident, instance=instance)
         return self.with_specs(specs)
 
-    def with_specs(self, specs: Mapping[str, ServiceSpec]) -> FleetFile:
+    def with_specs(self, specs: Mapping[str, ServiceSpec]) -> Self:
         services = {
             name: replace(service, spec=specs.get(name, service.spec))
             for name, service in self.services.items()

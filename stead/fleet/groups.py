@@ -1,7 +1,7 @@
 """Plan what happens to each group of a fleet file: its release, its configuration and its spec.
 
-The result is a list of *steps*, the lines of the plan that `stead apply` prints. All steps of one
-group take effect together, in one rollout. The rollouts of one apply form a *change*.
+The result has the lines that `stead apply` prints. All lines of one group take effect together, in
+one rollout. The rollouts of one apply form a *change*.
 
 A host of the ring has already checked each group. Its *verdict* has the validated `config`, the
 chosen `release`, the package's `secret_keys`, and an `edit` with two comparisons: the file
@@ -32,9 +32,9 @@ from hart.toml import loads
 from stead.fleet.configuration import list_secret_keys, read_config
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import find_last_authors, name_hosts, place_services
-from stead.fleet.ring import RingState
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.overlaps import Overlaps
-from stead.fleet.steps import Step
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import (
     AppliedConfig,
@@ -53,8 +53,8 @@ from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_tab
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.spec.spec import ReconcileAction, reconcile
 
-# The verb and the reason of the step for a spec, by what the new spec does to a running service.
-SPEC_STEPS = {
+# The verb and the reason of the line for a spec, by what the new spec does to a running service.
+SPEC_LINES = {
     ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
     ReconcileAction.START: ("start", "its desired state is up"),
     ReconcileAction.STOP: ("stop", "its desired state is down"),
@@ -67,11 +67,11 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
     Attributes:
         requests: What the request to publish says about each group.
         new_configs: The configurations that the ring does not have, by group and round.
-        findings: The differences in the ring that the steps leave as they are.
+        findings: The differences in the ring that the lines leave as they are.
         inherited_removals: What the changes that this one takes over have yet to remove.
     """
 
-    steps: list[Step]
+    lines: list[PlanLine]
     requests: dict[str, GroupRequest]
     new_configs: dict[str, str]
     findings: list[Finding]
@@ -92,18 +92,18 @@ def plan_groups(
     edits = {name: _find_edit(declaration, state, name, verdicts[name]) for name in groups}
     selection = select_groups(edits, state.fleet.open_changes, retry=retry)
     planner = GroupPlanner(fleet, declaration, state, verdicts)
-    steps, notes = list(_plan_retries(state, selection, retry=retry)), []
+    lines, notes = list(_plan_retries(state, selection, retry=retry)), []
     for name, treatment in selection.treatments.items():
         facts = state.get_group(name)
         if treatment is Treatment.CHANGE:
-            steps += planner.plan_change(name)
+            lines += planner.plan_change(name)
             if facts.freeze and facts.members:
                 notes.append(f"the change of {name} will wait: {facts.freeze}")
         elif edits[name].is_edited and facts.standing is Standing.UNDONE:
-            steps.append(Step("keep", name, "the file now has the settings that it runs with"))
+            lines.append(PlanLine("keep", name, "the file now has the settings that it runs with"))
     configs = {name: _choose_text(state, name, verdicts[name]) for name in groups}
     return GroupPlan(
-        steps=steps,
+        lines=lines,
         requests={
             name: GroupRequest(
                 config_hash=hash_text(configs[name]),
@@ -159,16 +159,18 @@ def _choose_text(state: RingState, name: str, verdict: GroupVerdict) -> str:
     return stored if stored and is_same_config(stored, verdict.config) else verdict.config
 
 
-def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Iterator[Step]:
-    """Yield a step for each open change that this apply starts again."""
+def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Iterator[PlanLine]:
+    """Yield a line for each open change that this apply starts again."""
     for change in state.fleet.open_changes:
         subject = f"the change of {summarize_names(change.groups)}"
         # A change expires if one of its rollouts can no longer begin: the group was configured by
         # hand since, or, in a locked ring, the operator's signature for it is no longer valid.
         if change.is_expired:
-            yield Step("renew", subject, "a group or a signer has changed since its publication")
+            yield PlanLine(
+                "renew", subject, "a group or a signer has changed since its publication"
+            )
         elif change.has_failed and retry and change.id in selection.taken_over:
-            yield Step("retry", subject, "it has failed")
+            yield PlanLine("retry", subject, "it has failed")
 
 
 def _list_remaining_findings(
@@ -191,7 +193,7 @@ def _list_domains(config: Mapping[str, Any], group: str) -> tuple[str, ...]:
 
 
 class GroupPlanner:
-    """The steps that show how a changing group differs from what it runs."""
+    """The lines that show how a changing group differs from what it runs."""
 
     def __init__(
         self,
@@ -206,15 +208,17 @@ class GroupPlanner:
         self._new_hosts = place_services(declaration, state)
         self._authors = find_last_authors(state)
 
-    def plan_change(self, group: str) -> list[Step]:
-        steps = [*self._plan_config(group), *self._plan_spec(group), *self._plan_release(group)]
+    def plan_change(self, group: str) -> list[PlanLine]:
+        lines = [*self._plan_config(group), *self._plan_spec(group), *self._plan_release(group)]
         facts = self._state.get_group(group)
-        if not steps and facts.standing is Standing.DRIFTED:
+        if not lines and facts.standing is Standing.DRIFTED:
             reason = "some of its hosts have an earlier spec"
-            steps.append(Step("restart", group, reason, self._state.name_members(facts.members)))
-        return steps
+            lines.append(
+                PlanLine("restart", group, reason, self._state.name_members(facts.members))
+            )
+        return lines
 
-    def _plan_config(self, group: str) -> Iterator[Step]:
+    def _plan_config(self, group: str) -> Iterator[PlanLine]:
         facts, verdict = self._state.get_group(group), self._verdicts[group]
         if facts.config is not None and is_same_config(facts.config, verdict.config):
             return
@@ -242,7 +246,7 @@ class GroupPlanner:
             reasons.append("a secret is no longer used")
         is_new = not facts.version
         overwrites_values = any(change.before is not None for change in changes)
-        yield Step(
+        yield PlanLine(
             action="configure",
             subject=group,
             reason="; ".join(reasons),
@@ -259,7 +263,7 @@ class GroupPlanner:
 
     def _plan_removed_domains(
         self, group: str, before: Mapping[str, Any], after: Mapping[str, Any]
-    ) -> Iterator[Step]:
+    ) -> Iterator[PlanLine]:
         """Yield a removal for each domain that a running service with `domains` stops serving."""
         name, facts = group.partition(".")[0], self._state.get_group(group)
         site = self._state.fleet.declaration.sites.get(name)
@@ -270,7 +274,7 @@ class GroupPlanner:
             patterns = {domain, f"*.{domain.partition('.')[2]}", "*"}
             if patterns.isdisjoint(remaining):
                 reason = f"{name} stops serving it"
-                yield Step("remove", f"the domain {domain}", reason, is_removal=True)
+                yield PlanLine("remove", f"the domain {domain}", reason, is_removal=True)
 
     def _may_drop_kept_values(self, group: str) -> bool:
         """Return whether deleting a group's [config] table may also delete values set by hand.
@@ -285,8 +289,8 @@ class GroupPlanner:
         was_applied_by_old_version = old_scope is not None and old_scope.has_table is None
         return was_applied_by_old_version and not has_table
 
-    def _plan_spec(self, group: str) -> Iterator[Step]:
-        """Yield the step for changed settings of a service that both files have."""
+    def _plan_spec(self, group: str) -> Iterator[PlanLine]:
+        """Yield the line for changed settings of a service that both files have."""
         name, service = group.partition(".")[0], self._declaration.find_service(group)
         declared = self._state.fleet.declaration.services.get(name)
         if service is None or declared is None:
@@ -295,19 +299,21 @@ class GroupPlanner:
         before, after = parse_spec(current or declared.spec), service.parse()
         if changes := tuple(diff_fields(*map(get_non_default_fields, (before, after)))):
             default = ("change", "no restart is needed")
-            action, reason = SPEC_STEPS.get(reconcile(before, after).action, default)
+            action, reason = SPEC_LINES.get(reconcile(before, after).action, default)
             if action == "restart" and [change.key for change in changes] == ["ident"]:
                 reason = "its release differs; the hosts take turns"
             if leaves_group := before.service_group != after.service_group:
                 reason += f"; the configuration of {before.service_group} no longer applies"
             author, hosts = self._authors.get(name, ""), self._name_staying_hosts(name)
-            yield Step(action, name, reason, hosts, changes, undoes=author, is_removal=leaves_group)
+            yield PlanLine(
+                action, name, reason, hosts, changes, undoes=author, is_removal=leaves_group
+            )
 
-    def _plan_release(self, group: str) -> Iterator[Step]:
-        """Yield the step for a new release that the file does not name.
+    def _plan_release(self, group: str) -> Iterator[PlanLine]:
+        """Yield the line for a new release that the file does not name.
 
         For example, the file says only `acme/web`, and adds a key that only the newest release
-        knows. A fully qualified ident needs no such step, as `_plan_spec` shows its change.
+        knows. A fully qualified ident needs no such line, as `_plan_spec` shows its change.
         """
         facts, release = self._state.get_group(group), self._verdicts[group].release
         service = self._declaration.find_service(group)
@@ -316,7 +322,7 @@ class GroupPlanner:
         if not service.parse().ident.is_full:
             name, change = service.parse().name, KeyChange("release", facts.release, release)
             reason = "the edited settings belong to another release"
-            yield Step("update", name, reason, self._name_staying_hosts(name), (change,))
+            yield PlanLine("update", name, reason, self._name_staying_hosts(name), (change,))
 
     def _name_staying_hosts(self, name: str) -> tuple[str, ...]:
         """Return the hosts that run a service both before and after this apply."""

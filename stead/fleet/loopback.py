@@ -11,7 +11,7 @@ from ipaddress import ip_address, ip_network
 from stead.fleet.checks import find_listener
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.placement import name_hosts, place_services
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration

@@ -16,7 +16,7 @@ from hart.toml import loads
 from stead.fleet.checks import list_future_groups
 from stead.fleet.configuration import list_secret_keys, read_config
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean

@@ -1,8 +1,8 @@
-"""Turn a fleet file into a declaration, and plan the changes to its hosts and services.
+"""Place a fleet file's services on its hosts, and plan the changes to both.
 
 The *declaration* is the file as the ring stores it. `state.fleet.declaration` is the published one
-(`old`), and `build_declaration` returns the next one (`new`). Each `plan_*` function compares the
-two, and yields the *steps* that `stead apply` shows. A host has three names:
+(`old`), and declaring.py builds the next one (`new`). Each `plan_*` function compares the two, and
+yields the lines that `stead apply` shows. A host has three names:
 
     key         its line in [hosts], such as `root@web1` or `web1`
     name        the hostname that it reports to the ring
@@ -21,32 +21,24 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hart.keys.format import parse_key
-from stead.fleet.alerts import find_withdrawn_webhook
-from stead.fleet.configuration import build_scopes
-from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
-from stead.fleet.postgresql_versions import find_upgrade
-from stead.fleet.present_secrets import declare_versions
+from stead.fleet.fleet_file import FleetFile, ServiceEntry
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.protection import choose_protection
 from stead.fleet.reboot_keys import list_reboot_settings
-from stead.fleet.records import NO_RECORDS, Records
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
 from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.declaration import (
-    DEFAULTS_VERSION,
     Declaration,
     DeclaredData,
     DeclaredHost,
-    DeclaredReboots,
-    DeclaredService,
     DeclaredSite,
+    Protection,
     is_same_package,
 )
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.features.fleet.core.outcome import Finding, list_findings, suggest_member
-from supervisor.model.groups.config import hash_text
 from supervisor.model.spec.spec import ServiceSpec
 
 STOP_REASON: Final = "it will be unloaded unless it was changed by hand; its data and logs are kept"
@@ -67,11 +59,23 @@ class HostSetup(Struct, frozen=True, kw_only=True):
     depot_url: str = ""
     depot_authority: str = ""
     depot_host: str = ""  # The host that runs the depot, if the file does not choose one.
-    steps: tuple[Step, ...] = ()  # These have been shown, and run unless this is a dry run.
+    lines: tuple[PlanLine, ...] = ()  # These have been shown, and run unless this is a dry run.
     failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
     stack: OwnStack | None = None
     balancer_url: str = ""  # That of the load balancer in this stack.
     drift: tuple[str, ...] = ()  # What a dry run has found wrong with this stack's resources.
+
+
+class Layout(Struct, frozen=True, kw_only=True):
+    """Where a file's services run. This is known before the packages are built or read."""
+
+    hosts: dict[str, DeclaredHost]  # By their keys in the file.
+    services: Mapping[str, ServiceEntry]
+    depot_url: str
+    depot_authority: str
+    depot_host: str
+    balancer_url: str
+    protection: Protection
 
 
 def list_namesakes(key: str, state: RingState) -> list[str]:
@@ -97,10 +101,8 @@ def identify_host(key: str, state: RingState) -> str:
     return candidates[0]
 
 
-def build_declaration(
-    fleet: FleetFile, state: RingState, setup: HostSetup, records: Records = NO_RECORDS
-) -> Declaration:
-    """Return a file's declaration. `records` has the builds, and the keys that signed them."""
+def build_layout(fleet: FleetFile, state: RingState, setup: HostSetup) -> Layout:
+    """Identify a file's hosts and its depot. Raise ConflictError if it lists a host twice."""
     hosts = {
         key: DeclaredHost(roles, setup.member_ids.get(key) or identify_host(key, state))
         for key, roles in sorted(fleet.hosts.items())
@@ -120,102 +122,20 @@ def build_declaration(
     if not url and (fleet.list_hosts([DEPOT_ROLE]) or previous.depot_host in fleet.hosts):
         url, depot_host = previous.depot_url, previous.depot_host
     known_authority = previous.depot_authority if url == previous.depot_url else ""
-    former_hosts = previous.former_hosts
-    if hosts != previous.hosts:
-        former_hosts = _list_former_hosts(state, listed_ids=keys_by_member.keys())
-    return Declaration(
-        defaults_version=DEFAULTS_VERSION,
-        services={
-            name: DeclaredService(service.spec.render(), service.roles)
-            for name, service in sorted(fleet.services.items())
-        },
+    return Layout(
         hosts=hosts,
-        roles=dict(sorted(fleet.roles.items())),
+        services=fleet.services,
         depot_url=url,
         depot_authority=setup.depot_authority or known_authority,
         depot_host=depot_host,
-        origin_keys=(*fleet.origin_keys, *(key.text for key in records.keys.values())),
-        deployers={name: key.owner for name, key in records.keys.items()},
-        builds=records.builds,
-        users=fleet.users,
-        protection=choose_protection(fleet, state),
-        sites=build_sites(fleet),
-        checks_from_outside=fleet.checks_from_outside,
         balancer_url=setup.balancer_url,
-        data=build_data(fleet, state),
-        backups=fleet.declared_backups,
-        # A laptop's environment inherits the window, but must never be rebooted.
-        reboots=DeclaredReboots() if LOCAL_HOST in fleet.hosts else fleet.reboots,
-        certificates=fleet.certificates,
-        trust_hash=hash_text(fleet.trusted_cas) if fleet.trusted_cas else "",
-        needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
-        choices=fleet.choices,
-        implied_secrets=fleet.implied_secrets,
-        config_scopes=build_scopes(fleet, state),
-        secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
-        secret_versions=declare_versions(fleet, state),
-        reader_roles=fleet.reader_roles,
-        withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
-        former_hosts=former_hosts,
+        protection=choose_protection(fleet, state),
     )
 
 
-def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[str, ...]:
-    """Return the hosts that have left the file, but are still members or can read a secret."""
-    previous = state.fleet.declaration
-    secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
-    remaining = set(state.members).union(*(secret.readers for secret in secrets))
-    once_listed = list_pinned(previous).union(previous.former_hosts)
-    return tuple(sorted(remaining.difference(listed_ids) & once_listed))
-
-
-def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
-    """Return the domains and checks of each service that differs from the defaults."""
-    sites = {
-        name: DeclaredSite(
-            domains=item.site.domains,
-            checks_home_page=item.site.checks_home_page,
-            is_restricted=bool(item.site.allowed_networks),
-        )
-        for name, item in sorted(fleet.services.items())
-    }
-    return {name: site for name, site in sites.items() if site != DeclaredSite()}
-
-
-def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
-    """Return the data settings by service. A `source` is a former name, from `data-from`."""
-    previous = state.fleet.declaration
-    # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
-    sources = {data.source: name for name, data in previous.data.items()}
-    sources |= {name: data.source for name, data in previous.data.items() if data.source}
-    declared = {}
-    for name, service in sorted(fleet.services.items()):
-        source = sources.get(name, "") if service.data.source is None else service.data.source
-        declared[name] = DeclaredData(
-            is_disposable=service.data.is_disposable,
-            is_separate=service.data.is_separate,
-            source="" if source in fleet.services else source,
-            upgrade_to=find_upgrade(fleet, state, name),
-            role_keys=_list_receiving_keys(fleet, state, name, source),
-        )
-    return {name: data for name, data in declared.items() if data != DeclaredData()}
-
-
-def _list_receiving_keys(
-    fleet: FleetFile, state: RingState, name: str, source: str
-) -> tuple[str, ...]:
-    """Return the keys of a service's AWS roles, if it has ever changed its roles or its name."""
-    previous, roles = state.fleet.declaration, fleet.services[name].roles
-    recorded = previous.data.get(name, DeclaredData()).role_keys
-    has_new_roles = name in previous.services and previous.services[name].roles != roles
-    if not (recorded or source or has_new_roles):
-        return ()
-    keys = filter(None, map(state.facts.role_keys.get, roles))
-    # Only a host with a role key can look the others up.
-    return tuple(sorted(key.public_key for key in keys)) if state.facts.has_role_key else recorded
-
-
-def list_pinned(declaration: Declaration, roles: Collection[str] | None = None) -> set[str]:
+def list_pinned(
+    declaration: Declaration | Layout, roles: Collection[str] | None = None
+) -> set[str]:
     """Return the IDs of the listed hosts, or of those with any of the roles."""
     return {
         host.member_id
@@ -224,7 +144,7 @@ def list_pinned(declaration: Declaration, roles: Collection[str] | None = None) 
     }
 
 
-def assign_roles(declaration: Declaration, state: RingState) -> dict[str, set[str]]:
+def assign_roles(declaration: Declaration | Layout, state: RingState) -> dict[str, set[str]]:
     """Return each host's roles, by its member ID or else by its key in the file."""
     roles = {member_id: set(host.claimed_roles) for member_id, host in state.members.items()}
     for key, host in declaration.hosts.items():
@@ -232,7 +152,7 @@ def assign_roles(declaration: Declaration, state: RingState) -> dict[str, set[st
     return roles
 
 
-def place_services(declaration: Declaration, state: RingState) -> dict[str, set[str]]:
+def place_services(declaration: Declaration | Layout, state: RingState) -> dict[str, set[str]]:
     """Return the hosts of each service, named as in `assign_roles`."""
     roles = assign_roles(declaration, state)
     return {
@@ -247,8 +167,8 @@ def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> t
     return (*state.name_members(hosts - unidentified), *sorted(unidentified))
 
 
-def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
-    """Yield the steps for [fleet], for new signing keys and for the [role] tables."""
+def plan_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
+    """Yield the lines for [fleet], for new signing keys and for the [role] tables."""
 
     def list_settings(declaration: Declaration) -> dict[str, object]:
         keys = [parse_key(text) for text in declaration.origin_keys]
@@ -267,24 +187,24 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         reason, untrusted = "its settings differ", list_untrusted_origins(old, new)
         if untrusted:
             reason += f"; hosts can no longer install packages of {summarize_names(untrusted)}"
-        step = Step("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
+        line = PlanLine("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
         is_first = old == Declaration()
-        yield replace(step, is_new=True, shown_reason="") if is_first else step
+        yield replace(line, is_new=True, shown_reason="") if is_first else line
     elif old.depot_authority != new.depot_authority:
-        yield Step("change", "fleet", "the depot's certificate differs")
+        yield PlanLine("change", "fleet", "the depot's certificate differs")
     if old.services and old.defaults_version < new.defaults_version:
-        yield Step(
+        yield PlanLine(
             "change", "defaults", "the fleet gets the current ones, such as backups on its hosts"
         )
     for name in sorted(new.deployers.keys() - old.deployers.keys()):
-        yield Step("add", f"key {name}", f"it signs the builds of {new.deployers[name]}")
+        yield PlanLine("add", f"key {name}", f"it signs the builds of {new.deployers[name]}")
     for role in sorted({*old.roles, *new.roles}):
         if role not in new.roles:
-            yield Step("remove", f"role {role}", "is not in the file", is_removal=True)
+            yield PlanLine("remove", f"role {role}", "is not in the file", is_removal=True)
         elif role not in old.roles:
-            yield Step("add", f"role {role}", "is new")
+            yield PlanLine("add", f"role {role}", "is new")
         elif changes := tuple(diff_fields(old.roles[role], new.roles[role])):
-            yield Step("change", f"role {role}", "its settings differ", changes=changes)
+            yield PlanLine("change", f"role {role}", "its settings differ", changes=changes)
 
 
 def list_untrusted_origins(old: Declaration, new: Declaration) -> list[str]:
@@ -296,8 +216,8 @@ def list_untrusted_origins(old: Declaration, new: Declaration) -> list[str]:
 
 def plan_hosts(
     fleet: FleetFile, new: Declaration, state: RingState, setup: HostSetup
-) -> Iterator[Step]:
-    """Yield the steps that add, remove and replace hosts, and change their roles."""
+) -> Iterator[PlanLine]:
+    """Yield the lines that add, remove and replace hosts, and change their roles."""
     old = state.fleet.declaration
     reader_roles = {role for key in fleet.secret_keys for role in key.roles}
     for group, roles in new.reader_roles.items():
@@ -310,27 +230,27 @@ def plan_hosts(
     trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):
         before, after = old.hosts.get(key), new.hosts.get(key)
-        steps: list[Step] = []
+        lines: list[PlanLine] = []
         if after is None:
             reason = "is not in the file; this step deletes no data"
-            steps.append(Step("remove", f"host {key}", reason, is_removal=True))
+            lines.append(PlanLine("remove", f"host {key}", reason, is_removal=True))
         elif before is None or (after.member_id and not before.member_id):
-            steps.append(_plan_new_host(key, after, is_grant=after.member_id in trusted_by_name))
+            lines.append(_plan_new_host(key, after, is_grant=after.member_id in trusted_by_name))
         elif before.member_id != after.member_id:
             is_grant = after.member_id in trusted_by_name
-            steps.append(_plan_replacement(key, before, after, must_verify=is_grant))
+            lines.append(_plan_replacement(key, before, after, must_verify=is_grant))
         if before is not None and after is not None:
-            steps += plan_roles(f"host {key}", before.roles, after.roles)
+            lines += plan_roles(f"host {key}", before.roles, after.roles)
         member = state.members.get((after or old.hosts[key]).member_id)
         name = member.label if member is not None else key
-        yield from (replace(step, shown_subject=f"host {name}") for step in steps)
+        yield from (replace(line, shown_subject=f"host {name}") for line in lines)
 
 
 def _describe_identity(host: DeclaredHost) -> str:
     return f"member {host.member_id}" if host.member_id else "not in the ring yet"
 
 
-def _plan_new_host(key: str, host: DeclaredHost, *, is_grant: bool) -> Step:
+def _plan_new_host(key: str, host: DeclaredHost, *, is_grant: bool) -> PlanLine:
     names = ", ".join(host.roles)
     reason = f"{_describe_identity(host)}; roles: {names or 'none'}"
     roles = f"for {names}" if names else "without roles"
@@ -341,17 +261,17 @@ def _plan_new_host(key: str, host: DeclaredHost, *, is_grant: bool) -> Step:
         shown = f"{key}, {roles}" if "@" in key else roles
     else:
         shown = reason
-    return Step("add", f"host {key}", reason, is_grant=is_grant, shown_reason=shown)
+    return PlanLine("add", f"host {key}", reason, is_grant=is_grant, shown_reason=shown)
 
 
 def _plan_replacement(
     key: str, before: DeclaredHost, after: DeclaredHost, *, must_verify: bool
-) -> Step:
+) -> PlanLine:
     reason = f"{_describe_identity(after)} takes the place of {before.member_id}"
     shown = "a new member takes the place of the former one"
     if must_verify:
         shown = f"a new member; verify its ID: {after.member_id}"
-    return Step("replace", f"host {key}", reason, is_removal=True, shown_reason=shown)
+    return PlanLine("replace", f"host {key}", reason, is_removal=True, shown_reason=shown)
 
 
 def suggest_members(new: Declaration, state: RingState) -> Iterator[str]:
@@ -361,10 +281,12 @@ def suggest_members(new: Declaration, state: RingState) -> Iterator[str]:
             yield f"[hosts] has {key}, which is not in the ring; did you mean {name}?"
 
 
-def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[Step]:
+def plan_roles(subject: str, before: Collection[str], after: Collection[str]) -> Iterator[PlanLine]:
     if changes := tuple(diff_fields({"roles": sorted(before)}, {"roles": sorted(after)})):
         is_removal = not set(before).issubset(after)
-        yield Step("change", subject, "its roles differ", changes=changes, is_removal=is_removal)
+        yield PlanLine(
+            "change", subject, "its roles differ", changes=changes, is_removal=is_removal
+        )
 
 
 def find_last_authors(state: RingState) -> dict[str, str]:
@@ -374,9 +296,16 @@ def find_last_authors(state: RingState) -> dict[str, str]:
 
 
 def plan_services(
-    new: Declaration, state: RingState, successors: Mapping[str, Sequence[str]]
-) -> Iterator[Step]:
-    """Yield the steps that load and unload services. groups.py plans their other changes."""
+    new: Declaration,
+    state: RingState,
+    successors: Mapping[str, Sequence[str]],
+    *,
+    is_taken_over: bool = False,
+) -> Iterator[PlanLine]:
+    """Yield the lines that load and unload services. groups.py plans their other changes.
+
+    `is_taken_over` says that the loaded services are adopted first, whatever their settings.
+    """
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(new, state)
     authors = find_last_authors(state)
@@ -395,7 +324,7 @@ def plan_services(
                 reason += f"; on each host, it serves until {names} is about to start"
             hosts = state.name_members(leaving)
             undoes = "" if new.services.get(name) == old.services[name] else author
-            yield Step("stop", name, reason, hosts, undoes=undoes, is_removal=True)
+            yield PlanLine("stop", name, reason, hosts, undoes=undoes, is_removal=True)
         if name not in new.services:
             continue
         spec = ServiceSpec.parse(new.services[name].spec, thing=name)
@@ -403,24 +332,24 @@ def plan_services(
         # because it was loaded by hand.
         loaded = (after - before).intersection(state.get_group(spec.service_group).members)
         if returning := {host for host in loaded if name in state.members[host].services}:
-            yield Step("keep", name, "it is in the file again", state.name_members(returning))
-        if adopted := loaded - returning:
+            yield PlanLine("keep", name, "it is in the file again", state.name_members(returning))
+        if (adopted := loaded - returning) and not is_taken_over:
             reason = "was loaded by hand; it is left alone if its settings differ"
-            yield Step("adopt", name, reason, state.name_members(adopted))
+            yield PlanLine("adopt", name, reason, state.name_members(adopted))
         if starting := after - before - loaded:
             action = "start" if spec.should_run else "load"
-            yield Step(action, name, str(spec.ident), name_hosts(starting, new, state))
+            yield PlanLine(action, name, str(spec.ident), name_hosts(starting, new, state))
         if name in old.services:
             yield from plan_roles(name, old.services[name].roles, new.services[name].roles)
             yield from plan_checks(name, old, new)
         elif not after:
-            yield Step("add", name, "no host has one of its roles yet")
+            yield PlanLine("add", name, "no host has one of its roles yet")
 
 
 def plan_inherited_stops(
     new: Declaration, state: RingState, removals: Collection[str]
-) -> Iterator[Step]:
-    """Yield the steps that unload the services which an earlier change was to remove."""
+) -> Iterator[PlanLine]:
+    """Yield the lines that unload the services which an earlier change was to remove."""
     old_hosts = place_services(state.fleet.declaration, state)
     new_hosts = place_services(new, state)
     for name in sorted(removals):
@@ -428,16 +357,16 @@ def plan_inherited_stops(
             member_id for member_id, host in state.members.items() if name in host.services
         }
         if leaving := reporting - old_hosts.get(name, set()) - new_hosts.get(name, set()):
-            yield Step("stop", name, STOP_REASON, state.name_members(leaving), is_removal=True)
+            yield PlanLine("stop", name, STOP_REASON, state.name_members(leaving), is_removal=True)
 
 
-def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[Step]:
+def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[PlanLine]:
     before, after = (
         {"check-home-page": item.sites.get(name, DeclaredSite()).checks_home_page}
         for item in (old, new)
     )
     if changes := tuple(diff_fields(before, after)):
-        yield Step("change", name, "its checks differ", changes=changes)
+        yield PlanLine("change", name, "its checks differ", changes=changes)
 
 
 def find_successor(name: str, old: Declaration, new: Declaration) -> str:

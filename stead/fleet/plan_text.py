@@ -1,4 +1,4 @@
-"""Write the steps of a fleet's plan for a person. `--json` has their complete fields.
+"""Write the lines of a fleet's plan for a person. `--json` has their complete fields.
 
     + configure shop.default: port = 8080
     ~ configure db.default on db1: version 3 differs
@@ -17,7 +17,7 @@ from typing import Final
 
 from hart.config.secret_reference import KEY, RING
 from hart.runtime.resource_limits import LIMITS, format_exact_amount
-from stead.fleet.steps import RISK_ACTION, Step
+from stead.fleet.plan_lines import RISK_ACTION, PlanLine
 from steadlib.cli.console import format_value, get_output_width, show_lines
 from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
@@ -31,46 +31,46 @@ INDENT: Final = " " * 4
 PIPED_WIDTH: Final = 100  # A CI log has no width of its own.
 
 
-def show_steps(steps: Sequence[Step]) -> None:
+def show_plan_lines(lines: Sequence[PlanLine]) -> None:
     width = get_output_width()
-    for step in steps:
-        headline = format_value(describe_step(step))
-        changes = list(map(format_value, describe_changes(step)))
-        if step.action == RISK_ACTION and step.advice:
-            changes.append(format_value(f"instead, {step.advice}"))
+    for line in lines:
+        headline = format_value(describe_line(line))
+        changes = list(map(format_value, describe_changes(line)))
+        if line.action == RISK_ACTION and line.advice:
+            changes.append(format_value(f"instead, {line.advice}"))
         one_line = f"{headline}: {', '.join(changes)}"
-        has_only_values = step.is_new and changes and not step.shown_reason
+        has_only_values = line.is_new and changes and not line.shown_reason
         if has_only_values and display_width(one_line) <= (width or PIPED_WIDTH):
             show_lines([one_line])
             continue
         show_lines([headline] if width is None else wrap(headline, width, hang=INDENT))
-        show_lines(INDENT + line for line in changes)
+        show_lines(INDENT + change for change in changes)
 
 
-def describe_step(step: Step) -> str:
-    symbol = "+" if step.action in ADDING_ACTIONS or step.is_new else "~"
-    if step.action == RISK_ACTION:
+def describe_line(line: PlanLine) -> str:
+    symbol = "+" if line.action in ADDING_ACTIONS or line.is_new else "~"
+    if line.action == RISK_ACTION:
         symbol = "!"
-    elif step.is_removal:
+    elif line.is_removal:
         symbol = "-"
-    place = f" on {summarize_names(step.hosts)}" if step.hosts else ""
-    details = [step.reason if step.shown_reason is None else step.shown_reason]
-    if step.is_new and step.changes and all(map(is_reference, step.changes)):
+    place = f" on {summarize_names(line.hosts)}" if line.hosts else ""
+    details = [line.reason if line.shown_reason is None else line.shown_reason]
+    if line.is_new and line.changes and all(map(is_reference, line.changes)):
         details.append("only secrets")
-    if step.undoes and (step.undoes_manual_change or step.undoes != get_login_name()):
-        verb = "overwrites the change" if step.undoes_manual_change else "last applied"
-        details.append(f"{verb} by {step.undoes}")
-    headline, explanation = f"{symbol} {step.title}{place}", "; ".join(filter(None, details))
+    if line.undoes and (line.undoes_manual_change or line.undoes != get_login_name()):
+        verb = "overwrites the change" if line.undoes_manual_change else "last applied"
+        details.append(f"{verb} by {line.undoes}")
+    headline, explanation = f"{symbol} {line.title}{place}", "; ".join(filter(None, details))
     return f"{headline}: {explanation}" if explanation else headline
 
 
-def describe_changes(step: Step) -> Iterator[str]:
+def describe_changes(line: PlanLine) -> Iterator[str]:
     """Yield a line for each key. A key that becomes a secret, or stops being one, has only one."""
     values: dict[str, list[str]] = {}  # The old and the new value, or "" if it is not set.
-    for change in chain.from_iterable(map(split_table, step.changes)):
+    for change in chain.from_iterable(map(split_table, line.changes)):
         is_secret = is_reference(change)
-        if is_secret and step.is_new:
-            continue  # The steps that store the secrets already name this group.
+        if is_secret and line.is_new:
+            continue  # The lines that store the secrets already name this group.
         key = change.key.removesuffix(f".{KEY}") if is_secret else change.key
         shown = values.setdefault(key, ["", ""])
         for side, value in enumerate((change.before, change.after)):

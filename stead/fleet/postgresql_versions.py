@@ -24,9 +24,10 @@ from hart.runtime.postgresql_variant import (
     Variant,
     parse_plan_name,
 )
+from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
@@ -53,7 +54,7 @@ def find_running_version(fleet: FleetFile, state: RingState, name: str) -> int:
     return _read_version(state.get_group(group).release) or _read_version(declared_ident)
 
 
-def _choose_version(fleet: FleetFile, state: RingState, name: str, asked: int) -> int:
+def _choose_version(fleet: FleetWithBackups, state: RingState, name: str, asked: int) -> int:
     service = fleet.services[name]
     config = fleet.desired.config.get(service.spec.service_group, {})
     if running := find_running_version(fleet, state, name):
@@ -83,8 +84,8 @@ def list_new_clients(fleet: FleetFile, state: RingState) -> list[str]:
 
 
 def choose_plans(
-    fleet: FleetFile, state: RingState, asked_versions: Mapping[str, int] | None = None
-) -> FleetFile:
+    fleet: FleetWithBackups, state: RingState, asked_versions: Mapping[str, int] | None = None
+) -> FleetWithBackups:
     """Return the file with a version in the name of each PostgreSQL plan but the classic one.
 
     `asked_versions` has the version that each client declares.
@@ -115,7 +116,7 @@ def find_upgrade(fleet: FleetFile, state: RingState, name: str) -> int:
     return variant.version if is_later or earlier == variant.version else 0
 
 
-def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[PlanLine]:
     """Yield the upgrades, or raise ConflictError if a server cannot get its version."""
     for name, service in sorted(fleet.services.items()):
         variant, running = _read_variant(fleet, name), find_running_version(fleet, state, name)
@@ -140,4 +141,4 @@ def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Itera
             f"its data is converted from PostgreSQL {running} to {variant.version}; it is "
             "unavailable meanwhile, and cannot return afterwards"
         )
-        yield Step("upgrade", name, reason, state.name_members(facts.members), is_removal=True)
+        yield PlanLine("upgrade", name, reason, state.name_members(facts.members), is_removal=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import FleetFile, SecretKey
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.cli.host.host_plan import get_path
 from supervisor.model.secrets.versions import name_version
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.missing_lines import MissingLine
 from steadlib.errors import FormatError
 from supervisor.features.fleet.core.declaration import Protection

@@ -14,16 +14,17 @@ from msgspec.structs import replace
 
 from hart.toml import loads
 from stead.fleet import checks, placement
+from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.configuration import build_drafts
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.complete import complete_file
 from stead.fleet.loopback import find_unreachable_listeners
 from stead.fleet.names import find_unmatched_names
 from stead.fleet.placement import HostSetup
 from stead.fleet.refusals import refuse_all
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.start_order import find_distant_dependencies
-from stead.fleet.verdicts import find_invalid_groups
 from steadlib.errors import InputError, SteadError, UsageError
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -54,19 +55,25 @@ def review_file(
     fleet: FleetFile, state: RingState, setup: HostSetup, *, is_rollback: bool = False
 ) -> None:
     """Raise one error for everything that can be known without a host and without a build."""
-    errors = list(find_structural_errors(fleet, state, setup))
+    checks.check_scope(fleet, state)
+    declaration = declare_as_written(fleet, state, setup)
+    errors = list(_find_structural_errors(fleet, declaration, state))
     if not is_rollback:  # A rollback runs earlier releases, not the plans of the working tree.
-        errors += _find_predicted_mistakes(fleet, state, setup)
+        errors += _find_predicted_mistakes(fleet, declaration, state, setup)
     refuse_all(errors)
 
 
-def find_structural_errors(
-    fleet: FleetFile, state: RingState, setup: HostSetup
+def review_structure(fleet: FleetFile, state: RingState, setup: HostSetup) -> None:
+    """Like `review_file`, but for a ring whose stored configuration is unknown."""
+    checks.check_scope(fleet, state)
+    refuse_all(_find_structural_errors(fleet, declare_as_written(fleet, state, setup), state))
+
+
+def _find_structural_errors(
+    fleet: FleetFile, declaration: Declaration, state: RingState
 ) -> Iterator[SteadError]:
     """Yield the errors that depend neither on the packages nor on the stored configuration."""
-    checks.check_scope(fleet, state)
     yield from checks.find_reference_errors(fleet, state)
-    declaration = placement.build_declaration(fleet, state, setup)
     try:
         validate(declaration)
     except InputError as error:
@@ -74,15 +81,17 @@ def find_structural_errors(
 
 
 def _find_predicted_mistakes(
-    fleet: FleetFile, state: RingState, setup: HostSetup
+    fleet: FleetFile, declaration: Declaration, state: RingState, setup: HostSetup
 ) -> list[SteadError]:
     from supervisor.features.fleet.package_needs import read_needs  # Most commands need neither.
 
-    declaration = placement.build_declaration(fleet, state, setup)
     predictions = _predict_releases(fleet, state)
     needs = _list_unchanged_needs(fleet, state)
     needs |= {name: read_needs(item.settings) for name, item in predictions.items()}
-    completion = complete_file(fleet, declaration, state, needs, hostnames=setup.hostnames)
+    layout = placement.build_layout(fleet, state, setup)
+    completion = complete_file(
+        FleetWithBackups.start_from(fleet), layout, state, needs, hostnames=setup.hostnames
+    )
     # An unknown package may imply a setting of another service, such as its address or its port.
     knows_packages = needs.keys() == fleet.services.keys() and all(
         item.is_complete for item in predictions.values()
@@ -96,7 +105,7 @@ def _find_predicted_mistakes(
             verdict = _predict_verdict(group, drafts[group], prediction)
             verdicts[group] = replace(verdict, listening_members=state.get_group(group).serving)
     return [
-        *find_invalid_groups(fleet, drafts, verdicts),
+        *checks.find_invalid_groups(fleet, drafts, verdicts),
         *errors,
         *find_mistakes(completion.fleet, declaration, state, verdicts, is_rollback=False),
         *completion.refusals,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.placement import name_hosts, place_services
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration

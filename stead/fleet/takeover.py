@@ -13,8 +13,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import Ring, RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_steps import TakeOverServices
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
+from stead.fleet.running_services import list_running
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredService, parse_spec
@@ -27,29 +29,9 @@ from supervisor.model.spec.spec import ServiceSpec
 ADOPTION_WAIT_S: Final = 120.0
 
 
-def list_running(fleet: FleetFile, state: RingState) -> dict[str, list[str]]:
-    """Return the members of the file's services that must be taken over, by service.
-
-    There are none if a file was applied before, or if no running service is built from a plan.
-    """
-    members = {
-        name: state.get_group(service.spec.service_group).members
-        for name, service in fleet.services.items()
-    }
-    running = {name: member_ids for name, member_ids in members.items() if member_ids}
-    return {} if state.fleet.revision or running.keys().isdisjoint(fleet.plans) else running
-
-
-def plan_takeover(fleet: FleetFile, running: Mapping[str, list[str]]) -> Step:
-    built = summarize_names(sorted(running.keys() & fleet.plans.keys()))
-    reason = f"only the fleet file can change them afterwards; {built} gets its new build"
-    return Step("take over", summarize_names(sorted(running)), reason, is_removal=True)
-
-
-def take_over(
-    ring: Ring, fleet: FleetFile, state: RingState, declaration: Declaration, step: Step
-) -> None:
-    """Have the hosts adopt their services. `declaration` is that of the whole file."""
+def take_over(ring: Ring, step: TakeOverServices) -> None:
+    """Have the hosts adopt their services."""
+    fleet, state, declaration, (line,) = step.fleet, step.state, step.declaration, step.lines
     running = list_running(fleet, state)
     specs = _read_specs(ring, state, running)
     services = {
@@ -73,7 +55,7 @@ def take_over(
     )
     _require_same_hosts(fleet, adopted, state, running)
     _align_secrets(ring, fleet, state)
-    request = PublishFleet(declaration=adopted, expected_revision=0, summary=str(step), groups={})
+    request = PublishFleet(declaration=adopted, expected_revision=0, summary=str(line), groups={})
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Set as AbstractSet
 
 from stead.fleet.placement import list_pinned
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.electors import INSTANCE_ELECTORS
 

@@ -8,13 +8,10 @@ A request has a size limit that the configurations of a large fleet exceed, so t
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Final
 
-from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
-from steadlib.errors import ConfigError
 from steadlib.limits import GROUP_CONFIG_MAX
 from supervisor.features.fleet.messages import StageConfigs
 from supervisor.features.fleet.planning_messages import CheckGroups, GroupDraft, GroupVerdict
@@ -64,28 +61,3 @@ def stage_configs(ring: Ring, configs: Mapping[str, str]) -> None:
     """Send the host the new configurations, which the next publication names by their hashes."""
     for names in split_by_size(configs):
         ring.send(StageConfigs(texts=[configs[name] for name in names]))
-
-
-def find_invalid_groups(
-    fleet: FleetFile, drafts: Mapping[str, GroupDraft], verdicts: Mapping[str, GroupVerdict]
-) -> Iterator[ConfigError]:
-    """Yield an error for each invalid group, which names its tables."""
-    for group, draft in drafts.items():
-        if group in verdicts and (error := verdicts[group].error):
-            tables = [f"[service.{group.partition('.')[0]}]"] if draft.spec else []
-            if draft.config or not draft.spec:
-                tables.append(f'[config."{group}"]')
-            place = f"{fleet.source} {' with '.join(tables)}"
-            remedy = "correct the file and apply it again"
-            if missing_binds := verdicts[group].missing_binds:
-                remedy = _suggest_binds(fleet, group.partition(".")[0], missing_binds)
-            yield ConfigError(place, error, next=remedy)
-
-
-def _suggest_binds(fleet: FleetFile, service: str, missing_binds: Sequence[str]) -> str:
-    """Show a service's complete `binds` line. A bind is assumed to mean the service of its name."""
-    present = [str(bind) for bind in fleet.services[service].spec.binds]
-    groups = {name: str(entry.spec.service_group) for name, entry in fleet.services.items()}
-    added = [f"{name}:{groups.get(name, 'SERVICE.GROUP')}" for name in missing_binds]
-    line = f"binds = {json.dumps(present + added)}"
-    return f"set {line} in [service.{service}]"

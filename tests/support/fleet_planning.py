@@ -1,9 +1,11 @@
 """Build the inputs of the planner of `stead apply`: a file, and a ring with one host."""
 
+from stead.fleet.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.implied.complete import complete_file
+from stead.fleet.implied.complete import Completion, complete_file
+from stead.fleet.placement import HostSetup, build_layout
 from stead.fleet.refusals import refuse_all
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import RingFacts
 
@@ -25,7 +27,13 @@ def build_ring_state(declaration, groups, **fields):
     return RingState(fleet, facts, {"h1": host})
 
 
-def complete_or_refuse(file, declaration, state, needs, **options):
-    completion = complete_file(file, declaration, state, needs, **options)
+def complete_or_refuse(file, state, needs, setup=HostSetup(), **options):  # noqa: B008  It is frozen.
+    layout = build_layout(file, state, setup)
+    completion = complete_file(FleetWithBackups.start_from(file), layout, state, needs, **options)
     refuse_all(filter(None, [*completion.refusals, completion.failure]))
     return completion.fleet
+
+
+def imply_nothing(fleet, *_, **__):
+    """Stand in for `complete_file`, to apply a file as a Stead without implied settings did."""
+    return Completion(fleet=CompletedFleet.start_from(fleet))

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 
-from stead.aws.deployment import hosts, steps
+from stead.aws.deployment import hosts, stack_lines
 from stead.aws.deployment.account import Account
 from stead.aws.deployment.backup_key import provide_backup_key
 from stead.aws.deployment.fleet_stacks import FleetStacks, StackChange
@@ -30,23 +30,28 @@ from stead.aws.deployment.stack_check import check_stack, require_intact_stack
 from stead.aws.deployment.zones import find_domains, require_record
 from stead.aws.template.roles import BACKUP_PREFIX
 from stead.aws.template.settings import StackSettings
-from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
+from stead.fleet.apply import apply_to_target
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.backups.plan import (
     list_departing_data,
     list_single_copies,
     refuse_unprotected_data,
 )
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.packages.site import Site
+from stead.fleet.packages.machines import BuildMachines
 from stead.fleet.placement import HostSetup, OwnStack
-from stead.fleet.plan_text import show_steps
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.plan_output import show_plan_without_ring
+from stead.fleet.plan_prompt import confirm
+from stead.fleet.plan_text import show_plan_lines
+from stead.fleet.planning import plan_new_ring
 from stead.fleet.review import review_file
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.apply import SshRing
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.packages import SshDepot, SshHosts
-from stead.fleet.steps import Step, confirm
+from stead.fleet.target import CloudStack, Target
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.invocation import use_relay
 from steadlib.clouds.aws.errors import is_denied_by_aws
@@ -70,14 +75,21 @@ def apply_through(
     fleet: FleetFile,
     options: ApplyOptions,
     setup: HostSetup,
-    site: Site | None = None,
+    depot: SshDepot | None = None,
+    stack: CloudStack | None = None,
 ) -> int:
     if not options.dry_run:
         connections.lock([connections.contact], "apply")
-    site = site or Site(fleet=fleet, cleanup=connections, assume_yes=options.yes)
-    site.hosts = SshHosts(connections)
+    machines = BuildMachines(
+        fleet=fleet,
+        cleanup=connections,
+        assume_yes=options.yes,
+        own_depot=depot,
+        hosts=SshHosts(connections),
+    )
+    target = Target(ring=SshRing(setup, connections), setup=setup, machines=machines, stack=stack)
     with use_relay(fleet.source, connections.relay):
-        return apply_to_ring(SshRing(setup, connections), fleet, options, setup, site)
+        return apply_to_target(target, fleet, options)
 
 
 class StackApply:
@@ -104,17 +116,17 @@ class StackApply:
     def run(self) -> int:
         fleet, options = self._fleet, self._options
         state = self._read_ring()
-        ring_steps = self._check_file(state)
+        ring_lines = self._check_file(state)
         outdated = self._find_outdated(state)
         planned = self._plan(outdated, state)
         if options.dry_run:
-            return self._show_dry_run(planned, ring_steps)
+            return self._show_dry_run(planned, ring_lines)
         if planned and not options.yes:
             confirm(planned, can_prompt=options.can_prompt)
         self._prepare(outdated)
         if not any(role.hosts for role in self._settings.roles):
-            self._finish()
-            result = {"fleet": fleet.name, "steps": [step.to_json_row() for step in planned]}
+            self.finish()
+            result = {"fleet": fleet.name, "steps": [line.to_json_row() for line in planned]}
             message = "the fleet has no instances; its services follow the file once it has some"
             show_outcome(result, message, as_json=options.as_json)
             return 0
@@ -131,7 +143,7 @@ class StackApply:
                 self._change.follow_target()
             raise
 
-    def _show_dry_run(self, planned: Sequence[Step], ring_steps: Sequence[Step]) -> int:
+    def _show_dry_run(self, planned: Sequence[PlanLine], ring_lines: Sequence[PlanLine]) -> int:
         """Show the plan with the manual changes of the stack, and return the exit code."""
         instances = list_instances(self._account, self._fleet)
         problems = check_stack(self._account, self._fleet.name, instances) or ()
@@ -140,9 +152,9 @@ class StackApply:
             return self._apply_to_ring(self._connections, planned, drift)
         if self._login_error is not None:
             drift.append(str(self._login_error))
-        code = show_plan_without_ring(self._fleet, [*planned, *ring_steps], drift, self._options)
-        for line in drift:
-            warn(line)
+        code = show_plan_without_ring(self._fleet, [*planned, *ring_lines], drift, self._options)
+        for text in drift:
+            warn(text)
         return code
 
     @property
@@ -167,14 +179,14 @@ class StackApply:
         self._connections = connections
         return state
 
-    def _check_file(self, state: RingState | None) -> list[Step]:
-        """Reject an invalid file before anything changes, and return the steps of a new ring."""
+    def _check_file(self, state: RingState | None) -> list[PlanLine]:
+        """Reject an invalid file before anything changes, and return the lines of a new ring."""
         fleet = imply_from_stack(self._fleet, self._settings, "s3://bucket")
-        refuse_unprotected_data(fleet, state)
+        refuse_unprotected_data(fleet, state, needs={})
         if state is None:
             may_exist = self._stacks.hosts is not None
-            steps_of_new_ring = plan_new_ring(fleet, self._options, may_exist=may_exist)
-            return [] if may_exist else steps_of_new_ring
+            lines_of_new_ring = plan_new_ring(fleet, self._options, may_exist=may_exist)
+            return [] if may_exist else lines_of_new_ring
         review_file(fleet, state, HostSetup(), is_rollback=self._options.may_undo)
         return []
 
@@ -184,7 +196,7 @@ class StackApply:
         if record is None:
             return {}
         instances = list_instances(self._account, self._fleet)
-        outdated = steps.list_outdated(self._settings, instances)
+        outdated = stack_lines.list_outdated(self._settings, instances)
         for role, instance_ids in outdated.items():
             had_volumes = all(instances[item].has_volume for item in instance_ids)
             if not (had_volumes and self._fleet.aws_roles[role].volume_gib):
@@ -206,7 +218,7 @@ class StackApply:
                 f"would replace its instances before {summarize_names(services)} can leave them",
                 next="apply the change of the services first, and then that of the role",
             )
-        if services := list_single_copies(fleet, state, role):
+        if services := list_single_copies(fleet, state, needs={}, role=role):
             raise ConflictError(
                 thing,
                 f"would replace its instances, but their successors would lack the only current "
@@ -223,24 +235,26 @@ class StackApply:
         links = list_links(self._fleet, roles, declared)
         return keep_until_applied(record.settings, self._settings, links)
 
-    def _plan(self, outdated: dict[str, list[str]], state: RingState | None) -> list[Step]:
-        """Show and return the steps for the stacks and the instances."""
-        options, record, planned = self._options, self._stacks.record, list[Step]()
+    def _plan(self, outdated: dict[str, list[str]], state: RingState | None) -> list[PlanLine]:
+        """Show and return the lines for the stacks and the instances."""
+        options, record, planned = self._options, self._stacks.record, list[PlanLine]()
         first, final = self._choose_first_settings(state), self._settings
         if first.next_target is not None and not (options.wait_s or options.dry_run):
             cause = "cannot be used while the port of the load balancer's target changes"
             raise UsageError("--wait 0", cause, next="omit that option")
         if record is None or not record.settings == first == final:
             self._change = StackChange(self._account, self._stacks, first, final, self._cleanup)
-            planned += self._change.steps
-        planned += [steps.describe_replacement(self._settings, *item) for item in outdated.items()]
+            planned += self._change.lines
+        planned += [
+            stack_lines.describe_replacement(self._settings, *item) for item in outdated.items()
+        ]
         if planned and state is not None and options.clone is not None and not options.may_undo:
             # An outdated clone must not take away the instances that a later commit has added.
             planned[:0] = options.clone.plan_undo(state.fleet.history)
         is_shown_later = options.dry_run and state is None
         if planned and not options.as_json and not is_shown_later:
             say(f"plan for {self._account}")
-            show_steps(planned)
+            show_plan_lines(planned)
         if planned and self._change is not None:
             say(self._change.describe_cost())
         return planned
@@ -255,7 +269,7 @@ class StackApply:
                 hosts.replace_instances(self._account, self._fleet.name, role.name, group)
 
     def _apply_to_ring(
-        self, connections: Connections, planned: Sequence[Step], drift: Sequence[str] = ()
+        self, connections: Connections, planned: Sequence[PlanLine], drift: Sequence[str] = ()
     ) -> int:
         account, options = self._account, self._options
         endpoint = account.run(lambda aws: aws.endpoint("s3"))
@@ -267,19 +281,19 @@ class StackApply:
         stack = OwnStack(backup_key=key, uses_instance_roles=not is_external)
         setup = HostSetup(
             depot_url=self._depot_url,
-            steps=tuple(planned),
+            lines=tuple(planned),
             drift=tuple(drift),
             stack=stack,
             balancer_url=self._find_balancer_url(),
         )
-        site = Site(fleet=fleet, cleanup=connections, assume_yes=options.yes, finish=self._finish)
+        depot = None
         if self._depot_url:
             entry, address = self._stacks.outputs["Depot"], DepotAddress(self._depot_url, "")
-            site.own_depot = depot = SshDepot(connections, entry, address)
+            depot = SshDepot(connections, entry, address)
             declared = connections.read_state(connections.contact).fleet.declaration.origin_keys
             if not options.dry_run and not set(fleet.origin_keys).issubset(declared):
                 depot.add_keys(fleet.origin_keys)
-        code = apply_through(connections, fleet, options, setup, site)
+        code = apply_through(connections, fleet, options, setup, depot, stack=self)
         if not options.dry_run and self._change is not None and self._change.has_leftovers:
             warn("the stack keeps what the file has removed, since the command has not waited")
         return code
@@ -291,7 +305,7 @@ class StackApply:
             return ""
         return f"{'https' if self._settings.has_certificate else 'http'}://{name}"
 
-    def _finish(self) -> None:
+    def finish(self) -> None:
         """Shrink the stacks, check their resources, and say where the fleet can be reached."""
         if self._change is not None:
             self._change.shrink()

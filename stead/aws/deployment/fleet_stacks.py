@@ -12,7 +12,7 @@ from contextlib import ExitStack
 import msgspec
 from msgspec.structs import replace
 
-from stead.aws.deployment import hosts, stacks, steps
+from stead.aws.deployment import hosts, stack_lines, stacks
 from stead.aws.deployment.account import Account
 from stead.aws.deployment.bundle import HostBundle
 from stead.aws.deployment.core.costs import describe_cost
@@ -36,7 +36,7 @@ from stead.aws.template.settings import (
     name_data_stack,
     name_hosts_stack,
 )
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.clouds.aws.permissions import load_permissions
@@ -122,9 +122,9 @@ class StackChange:
         )
         self._data_template = build_data_template(self._record, current.data_template)
         self._confirmed: set[str] = set()  # The resources that may be replaced or deleted.
-        self.steps = [*self._plan_data(), *self._plan_hosts()]
-        self.steps += steps.describe_sizes(old.settings if old else None, settings)
-        self.steps += steps.describe_temporary_links(
+        self.lines = [*self._plan_data(), *self._plan_hosts()]
+        self.lines += stack_lines.describe_sizes(old.settings if old else None, settings)
+        self.lines += stack_lines.describe_temporary_links(
             old.settings if old else settings, first_settings, settings
         )
 
@@ -167,28 +167,28 @@ class StackChange:
         name = IMAGES[new.image].name_parameter(new.arch)
         return str(self._account.call("ssm", "GetParameter", Name=name)["Parameter"]["Value"])
 
-    def _plan_data(self) -> list[Step]:
+    def _plan_data(self) -> list[PlanLine]:
         current, template = self._current, self._data_template
         if current.data is None:
-            return [steps.describe_creation(current.data_name, template, str(self._account))]
+            return [stack_lines.describe_creation(current.data_name, template, str(self._account))]
         if template == current.data_template:
             return []
         return self._preview(current.data_name, template, "")
 
-    def _plan_hosts(self) -> list[Step]:
+    def _plan_hosts(self) -> list[PlanLine]:
         current = self._current
         template = build_hosts_template(
             self._record, current.bucket or "bucket", load_permissions()
         )
         if current.hosts is None:
-            return [steps.describe_creation(current.hosts_name, template, str(self._account))]
+            return [stack_lines.describe_creation(current.hosts_name, template, str(self._account))]
         url = f"s3://{current.bucket}/{PREVIEW_PREFIX}"
         return self._preview(current.hosts_name, template, url)
 
-    def _preview(self, name: str, template: Template, url: str) -> list[Step]:
+    def _preview(self, name: str, template: Template, url: str) -> list[PlanLine]:
         with stacks.open_change_set(self._account, name, template, is_new=False, url=url) as plan:
-            self._confirmed |= steps.list_destructive(plan.changes)
-            return list(steps.describe_changes(name, plan.changes))
+            self._confirmed |= stack_lines.list_destructive(plan.changes)
+            return list(stack_lines.describe_changes(name, plan.changes))
 
     def grow(self) -> None:
         """Create or change the stacks, but keep what the running services still need."""
@@ -234,7 +234,9 @@ class StackChange:
             self._current.require_unchanged(name)
             if stack is not None and not change_set.changes:
                 return stack
-            if unplanned := sorted(steps.list_destructive(change_set.changes) - self._confirmed):
+            if unplanned := sorted(
+                stack_lines.list_destructive(change_set.changes) - self._confirmed
+            ):
                 raise ConflictError(
                     f"stack {name}",
                     f"would now lose {', '.join(unplanned)}, which the plan did not show",

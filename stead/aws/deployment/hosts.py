@@ -10,7 +10,7 @@ from stead.aws.deployment.account import Account, poll
 from stead.aws.deployment.instances import Instances
 from stead.aws.deployment.stacks import read_launch_failure
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.rules import PROBED_RELEASE
 from steadlib.cli.console import say

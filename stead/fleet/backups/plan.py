@@ -7,14 +7,15 @@ supervisor/features/fleet/core/data_states.py. The plan only tells the operator 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.data_keys import format_location, format_schedule
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.placement import find_successor, name_hosts, place_services
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step, plan_risk
+from stead.fleet.plan_lines import PlanLine, plan_risk
+from stead.fleet.ring_state import RingState
 from stead.hosts.backups.backup_location import BackupPlace
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
@@ -23,10 +24,13 @@ from supervisor.cli.host.host_plan import diff_fields
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.core.releases import is_bundled
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 BOUND_REASON: Final = "it belongs to its former hosts, so it is neither moved nor restored"
+
+Needs = Mapping[str, PackageNeeds]  # By service, for the packages that have been read.
 
 
 def _find_status(state: RingState, name: str) -> DataStatus | None:
@@ -64,7 +68,7 @@ def check_renames(fleet: FleetFile, new: Declaration, state: RingState) -> None:
             )
 
 
-def plan_data(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+def plan_data(fleet: CompletedFleet, new: Declaration, state: RingState) -> Iterator[PlanLine]:
     old = state.fleet.declaration
     yield from _plan_backup_settings(old, new)
     hosts = place_services(new, state)
@@ -72,7 +76,7 @@ def plan_data(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[
         before, after = old.data.get(name, DeclaredData()), new.data.get(name, DeclaredData())
         changes = tuple(diff_fields(_list_keys(before), _list_keys(after)))
         if changes and name in old.services:
-            yield Step("change", name, "the settings of its data differ", changes=changes)
+            yield PlanLine("change", name, "the settings of its data differ", changes=changes)
         if hosts[name] and not after.is_disposable:
             yield from _plan_transfer(fleet, new, state, name, hosts[name])
 
@@ -85,7 +89,7 @@ def _list_keys(data: DeclaredData) -> dict[str, object]:
     }
 
 
-def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
+def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
     before, after = (
         {
             "backup-to": format_location(item.place) if item.place else None,
@@ -97,17 +101,17 @@ def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[Step]:
         if old.backups.place and not new.backups.place:
             outcome = "stop" if new.backups.is_declined else "continue only on the hosts"
             reason = f"they {outcome}; the existing ones are kept"
-            yield Step("remove", "backups", reason, changes=changes, is_removal=True)
+            yield PlanLine("remove", "backups", reason, changes=changes, is_removal=True)
         elif new.backups.place and not old.backups.place:
-            yield Step("add", "backups", summarize_names(new.backups.services), changes=changes)
+            yield PlanLine("add", "backups", summarize_names(new.backups.services), changes=changes)
         elif old.services or new.backups.place:
-            yield Step("change", "backups", "their settings differ", changes=changes)
+            yield PlanLine("change", "backups", "their settings differ", changes=changes)
 
 
 def _plan_transfer(
-    fleet: FleetFile, new: Declaration, state: RingState, name: str, hosts: set[str]
-) -> Iterator[Step]:
-    """Yield the step by which a service gets its data, if none of its hosts is a holder."""
+    fleet: CompletedFleet, new: Declaration, state: RingState, name: str, hosts: set[str]
+) -> Iterator[PlanLine]:
+    """Yield the line by which a service gets its data, if none of its hosts is a holder."""
     old, targets = state.fleet.declaration, name_hosts(hosts, new, state)
     source = name if name in old.services else new.data.get(name, DeclaredData()).source
     status, subject = _find_status(state, source), f"the data of {source or name}"
@@ -121,24 +125,24 @@ def _plan_transfer(
         if backup is not None and backup.has_data and not is_running:
             reason = f"its newest backup is of {clock.format_timestamp(backup.at)}"
             action, reason = ("lose", BOUND_REASON) if is_bound else ("restore", reason)
-            yield Step(action, subject, reason, targets, is_removal=is_bound)
+            yield PlanLine(action, subject, reason, targets, is_removal=is_bound)
         return
     if source == name and hosts.intersection(status.holders):
         return
     if is_bound:
-        yield Step("lose", subject, BOUND_REASON, targets, is_removal=True)
+        yield PlanLine("lose", subject, BOUND_REASON, targets, is_removal=True)
     elif holders := state.name_members(filter(state.is_reachable, status.holders)):
-        yield Step("move", subject, _describe_move(spec, holders, targets), targets)
+        yield PlanLine("move", subject, _describe_move(spec, holders, targets), targets)
     elif status.saved and old.backups.place not in ("", new.backups.place):
         reason = "no reachable host has it, and its backups need the former backup-to"
-        yield Step("lose", subject, reason, targets, is_removal=True)
+        yield PlanLine("lose", subject, reason, targets, is_removal=True)
     elif status.saved and name in old.backups.services and name in new.backups.services:
         moment = clock.format_timestamp(status.saved)
         reason = f"no reachable host has it, and its newest backup is of {moment}"
-        yield Step("restore", subject, reason, targets, is_removal=True)
+        yield PlanLine("restore", subject, reason, targets, is_removal=True)
     else:
         reason = "no reachable host has it and backup-to has no copy, so the service will not start"
-        yield Step("lose", subject, reason, targets, is_removal=True)
+        yield PlanLine("lose", subject, reason, targets, is_removal=True)
 
 
 def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[str]) -> str:
@@ -152,14 +156,16 @@ def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[
     return reason if has_leader else f"{reason}; the service and its clients pause briefly"
 
 
-def plan_data_risks(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+def plan_data_risks(
+    fleet: CompletedFleet, new: Declaration, state: RingState
+) -> Iterator[PlanLine]:
     yield from _plan_missing_backups(fleet, state)
     yield from _plan_unread_backups(fleet)
     yield from _plan_data_left_behind(fleet, new, state)
     yield from _plan_backups_left_behind(new, state)
 
 
-def _plan_unread_backups(fleet: FleetFile) -> Iterator[Step]:
+def _plan_unread_backups(fleet: CompletedFleet) -> Iterator[PlanLine]:
     for name in fleet.unread_backups:
         yield plan_risk(
             f"unread backups of {name}",
@@ -175,7 +181,9 @@ def _plan_unread_backups(fleet: FleetFile) -> Iterator[Step]:
             )
 
 
-def _plan_data_left_behind(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[Step]:
+def _plan_data_left_behind(
+    fleet: FleetFile, new: Declaration, state: RingState
+) -> Iterator[PlanLine]:
     """Yield a risk if hosts that have their own data leave a service."""
     old_hosts, new_hosts = (
         place_services(state.fleet.declaration, state),
@@ -195,7 +203,7 @@ def _plan_data_left_behind(fleet: FleetFile, new: Declaration, state: RingState)
             )
 
 
-def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[Step]:
+def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[PlanLine]:
     """Yield a risk if other hosts may take over the backups, and the location is a directory."""
     old, place = state.fleet.declaration, new.backups.place
     if not place or place != old.backups.place or BackupPlace.parse(place).kind != "folder":
@@ -226,7 +234,7 @@ def name_package(fleet: FleetFile, service: str) -> str:
 
 
 def list_services_with_data(
-    fleet: FleetFile, state: RingState, *, includes_likely: bool = False
+    fleet: FleetFile, state: RingState, package_needs: Needs, *, includes_likely: bool = False
 ) -> list[str]:
     """Return the services that have data, or whose packages are known to store some.
 
@@ -234,7 +242,7 @@ def list_services_with_data(
     """
     names = []
     for name, service in sorted(fleet.services.items()):
-        needs = fleet.needs.get(name)
+        needs = package_needs.get(name)
         is_server = name_package(fleet, name) in DATA_SERVERS
         has_data = is_server or (needs and needs.local_files) or _find_status(state, name)
         is_likely = includes_likely and needs is not None and needs.has_data_variable
@@ -245,10 +253,12 @@ def list_services_with_data(
     return names
 
 
-def list_single_copies(fleet: FleetFile, state: RingState | None, role: str) -> list[str]:
+def list_single_copies(
+    fleet: FleetFile, state: RingState | None, needs: Needs, role: str
+) -> list[str]:
     """Return the services of an AWS role that have data, and no replica on another instance."""
     names = []
-    for name in list_services_with_data(fleet, state or RingState.build_empty(fleet.name)):
+    for name in list_services_with_data(fleet, state or RingState.build_empty(fleet.name), needs):
         service = fleet.services[name]
         count = sum(fleet.aws_roles[item].hosts for item in fleet.aws_roles.keys() & service.roles)
         if role in service.roles and not (service.spec.topology is Topology.LEADER and count > 1):
@@ -266,12 +276,12 @@ def list_departing_data(fleet: FleetFile, state: RingState, role: str) -> list[s
     ]
 
 
-def refuse_unprotected_data(fleet: FleetFile, state: RingState | None) -> None:
+def refuse_unprotected_data(fleet: FleetFile, state: RingState | None, needs: Needs) -> None:
     """Refuse data that Auto Scaling would delete with an instance, whenever it replaces one."""
     if fleet.backups.place and BackupPlace.parse(fleet.backups.place).kind != "folder":
         return
     for role in fleet.aws_roles.values():
-        if not role.volume_gib and (names := list_single_copies(fleet, state, role.name)):
+        if not role.volume_gib and (names := list_single_copies(fleet, state, needs, role.name)):
             raise ConflictError(
                 f"{fleet.source} [role.{role.name}]",
                 f"would lose the data of {summarize_names(names)} with an instance, because it has "
@@ -281,12 +291,12 @@ def refuse_unprotected_data(fleet: FleetFile, state: RingState | None) -> None:
             )
 
 
-def _plan_missing_backups(fleet: FleetFile, state: RingState) -> Iterator[Step]:
+def _plan_missing_backups(fleet: CompletedFleet, state: RingState) -> Iterator[PlanLine]:
     """Yield a risk for new services with data, unless a location outside their hosts gets it."""
     if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
         return
     old, place = state.fleet.declaration, fleet.backups.place
-    names = list_services_with_data(fleet, state, includes_likely=True)
+    names = list_services_with_data(fleet, state, fleet.needs, includes_likely=True)
     if old.backups.place == place:
         names = [name for name in names if name not in old.services]
     advice = 'set backup-to in [fleet], such as "s3://BUCKET/PREFIX" or "USER@HOST:/DIRECTORY"'

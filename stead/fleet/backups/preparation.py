@@ -18,9 +18,11 @@ from msgspec.structs import replace
 from stead.fleet import placement
 from stead.fleet.backups import keys
 from stead.fleet.backups.access import obtain_access
+from stead.fleet.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.fleet.data_keys import ACCESS_SECRET
-from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.fleet_file import SecretEntry, SecretKey, to_variable
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.inputs import Inputs
 from stead.hosts.backups import local_keys
 from stead.hosts.backups.backup_location import BackupPlace
@@ -29,7 +31,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.features.fleet.core.backup_rules import get_key_group
-from supervisor.features.fleet.core.declaration import DeclaredBackups
+from supervisor.features.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.features.fleet.data.messages import InspectBackups
 from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.versions import choose_next_version, name_version
@@ -39,7 +41,7 @@ def name_key_secret(service: str) -> str:
     return f"backup_key_{service}"
 
 
-def list_backed_up(fleet: FleetFile) -> tuple[str, ...]:
+def list_backed_up(fleet: FleetWithBackups) -> tuple[str, ...]:
     """Return the services to back up. A host that only claims its role cannot be given a key."""
     return tuple(
         name
@@ -49,7 +51,9 @@ def list_backed_up(fleet: FleetFile) -> tuple[str, ...]:
     )
 
 
-def declare_backups(fleet: FleetFile, fingerprint: str, access_name: str) -> FleetFile:
+def declare_backups(
+    fleet: FleetWithBackups, fingerprint: str, access_name: str
+) -> FleetWithBackups:
     """Return the file with the declaration of its backups, and with their secrets."""
     place = fleet.backups.place
     backups = DeclaredBackups(
@@ -89,7 +93,7 @@ class BackupPreparation:
     def __init__(
         self,
         ring: Ring,
-        fleet: FleetFile,
+        fleet: FleetWithBackups,
         state: RingState,
         setup: placement.HostSetup,
         *,
@@ -102,13 +106,13 @@ class BackupPreparation:
         self._rotated_secrets = rotated_secrets
         self._stack = setup.stack
         self._inputs = Inputs(
-            fleet=fleet,
-            declaration=placement.build_declaration(fleet, state, setup),
+            fleet=CompletedFleet.start_from(fleet),
+            declaration=Declaration(hosts=placement.build_layout(fleet, state, setup).hosts),
             state=state,
             sockets=frozenset(filter(ring.has_socket_of, state.members)),
         )
 
-    def run(self) -> FleetFile:
+    def run(self) -> FleetWithBackups:
         fleet, earlier = self._fleet, self._earlier
         for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
             advice = f"to change that, set another backup-to, and a new {local_keys.KEY_VARIABLE}"
@@ -139,7 +143,7 @@ class BackupPreparation:
             return name_version(first_name, choose_next_version([earlier.access_name], facts.now))
         return earlier.access_name if earlier.place == place else first_name
 
-    def _plan_without_key(self) -> FleetFile:
+    def _plan_without_key(self) -> FleetWithBackups:
         """Return the file for a caller who may only plan, and therefore cannot read any backup."""
         fingerprint = self._earlier.key_name or keys.compute_fingerprint("")
         fleet = declare_backups(self._fleet, fingerprint, self._name_access())
@@ -148,7 +152,7 @@ class BackupPreparation:
             return fleet
         return replace(fleet, provided_values=dict.fromkeys([*names, ACCESS_SECRET], ""))
 
-    def _begin_location(self, candidates: Sequence[str]) -> FleetFile:
+    def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
             keys.refuse_unkept_key(self._fleet)
@@ -163,11 +167,11 @@ class BackupPreparation:
             keys.save_new_key(fleet.name, last)
         return fleet
 
-    def _provide_all(self, key: str) -> FleetFile:
+    def _provide_all(self, key: str) -> FleetWithBackups:
         fleet = declare_backups(self._fleet, keys.compute_fingerprint(key), self._name_access())
         return self._provide(fleet, key, fleet.declared_backups.services)
 
-    def _list_unprovided(self, fleet: FleetFile) -> list[str]:
+    def _list_unprovided(self, fleet: FleetWithBackups) -> list[str]:
         return [
             name
             for name in fleet.declared_backups.services
@@ -178,7 +182,9 @@ class BackupPreparation:
     def _is_readable(self, key: SecretKey) -> bool:
         return self._inputs.find_secret(key) is not None and not self._inputs.is_lost(key)
 
-    def _provide(self, fleet: FleetFile, key: str, services: Sequence[str]) -> FleetFile:
+    def _provide(
+        self, fleet: FleetWithBackups, key: str, services: Sequence[str]
+    ) -> FleetWithBackups:
         values = {name_key_secret(name): keys.derive_service_key(key, name) for name in services}
         is_rotated = ACCESS_SECRET in self._rotated_secrets
         if not fleet.declared_backups.services or not (services or is_rotated):

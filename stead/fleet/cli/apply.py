@@ -12,13 +12,14 @@ from hart.toml import dumps
 from stead.environments import FLEET_FILE
 from stead.fleet.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
 from stead.fleet.job_lines import check_host_jobs
+from stead.fleet.plan_prompt import has_terminal
 from stead.fleet.selector import Selector, repeat_in_hints, selector_option
-from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import FormatError, UsageError
 from steadlib.files import write_atomic
+from steadlib.limits import FLEET_WAIT_S
 from supervisor.cli.host.host_file import apply_host_file, export_host
 from supervisor.cli.host.host_plan import parse_tables, refuse_empty
 from supervisor.cli.options import seconds_option
@@ -188,7 +189,7 @@ def apply(
         option = "--prune" if prune else "--keep-config"
         raise UsageError(option, "does not apply to a fleet file", next=f"omit {option}")
     # Import lazily, because a host file needs none of these modules.
-    from stead.fleet.apply import ApplyOptions
+    from stead.fleet.apply_options import ApplyOptions
     from stead.fleet.cli.applying import apply_anywhere, promote
     from stead.fleet.commits import find_clone
     from stead.fleet.packages.releases import BuildOptions

@@ -12,7 +12,8 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from stead.fleet import cloud
-from stead.fleet.apply import ApplyOptions, apply_fleet
+from stead.fleet.apply import apply_fleet
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.destination import Destination, can_log_in, choose_destination, read_fleet
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.releases import Promotion

@@ -14,7 +14,8 @@ import click
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.hosts import running_jobs
 from stead.hosts.backups.restore_time import LATEST, describe_moment, parse_at
 from stead.hosts.confirmation import confirm_plan

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hart.config.toml_edit import delete_value
 from hart.toml import loads
 from stead.environments import PRODUCTION
-from stead.fleet.apply import ApplyOptions
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.cli.applying import apply_anywhere
 from stead.fleet.cli.routing import fetch_fleet_state
 from stead.fleet.cli.teardown import purge_option
@@ -25,10 +25,10 @@ from stead.fleet.commits import find_clone, hash_text
 from stead.fleet.destination import select_fleet
 from stead.fleet.fleet_file import FleetFile, parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions
+from stead.fleet.plan_prompt import has_terminal
 from stead.fleet.selector import Selector, selector_option
 from stead.fleet.ssh import expulsion, teardown
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
@@ -38,7 +38,7 @@ from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
 from steadlib.files import read_text, write_atomic
-from steadlib.limits import HOST_FILE_MAX
+from steadlib.limits import FLEET_WAIT_S, HOST_FILE_MAX
 from steadlib.spelling import did_you_mean
 from supervisor.features.fleet.messages import FleetState
 

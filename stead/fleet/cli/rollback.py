@@ -16,22 +16,22 @@ from msgspec.structs import replace
 from hart.toml import loads
 from stead import clones
 from stead.environments import PRODUCTION
-from stead.fleet.apply import ApplyOptions
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.cli.applying import apply_anywhere
 from stead.fleet.cli.routing import fetch_fleet_state
 from stead.fleet.commits import Clone, hash_text
 from stead.fleet.destination import select_fleet
 from stead.fleet.fleet_file import FleetFile, parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions
+from stead.fleet.plan_prompt import has_terminal
 from stead.fleet.selector import Selector, selector_option
-from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from stead.hosts.options import yes_option
 from steadlib.cli import declare
 from steadlib.cli.console import say
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.files import read_text
-from steadlib.limits import FACT_NAME_MAX, HOST_FILE_MAX
+from steadlib.limits import FACT_NAME_MAX, FLEET_WAIT_S, HOST_FILE_MAX
 from supervisor.base import clock
 from supervisor.features.fleet.core.state import FleetRevision
 

@@ -22,7 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.fleet.implied.closed_ports import find_publish_lines
 from stead.fleet.implied.data_lines import find_data_lines
 from stead.fleet.implied.databases import imply_databases
@@ -48,35 +48,35 @@ from stead.fleet.implied.standbys import (
     refuse_missing_standbys,
 )
 from stead.fleet.inherited_addresses import describe_address
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.protection import find_isolation_lines
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.ring_state import RingState
 from stead.missing_lines import MissingLine, build_lines_error
 from steadlib.errors import ConflictError, InputError, SteadError
-from supervisor.features.fleet.core.declaration import Declaration, ServiceChoices
+from supervisor.features.fleet.core.declaration import ServiceChoices
 from supervisor.features.fleet.core.needs import PackageNeeds
 
 
 class Completion(Struct, frozen=True, kw_only=True):
     """A file with what it implies. It can be applied only without `refusals` and `failure`."""
 
-    fleet: FleetFile
+    fleet: CompletedFleet
     refusals: tuple[SteadError, ...] = ()  # These hold whatever an unknown package needs.
     failure: SteadError | None = None  # Why the settings cannot be implied. `fleet` lacks them.
-    risks: tuple[Step, ...] = ()
+    risks: tuple[PlanLine, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def complete_file(
-    fleet: FleetFile,
-    declaration: Declaration,
+    fleet: FleetWithBackups,
+    layout: placement.Layout,
     state: RingState,
     needs: Mapping[str, PackageNeeds],
     *,
     is_rollback: bool = False,
     hostnames: Mapping[str, str] | None = None,
 ) -> Completion:
-    """Return the complete file. `declaration` is that of the file as it is written.
+    """Return the complete file.
 
     The file of a rollback comes from Git and cannot be edited, so it keeps the present choices.
     `hostnames` has the names of the hosts that are yet to be set up, by their keys.
@@ -84,17 +84,17 @@ def complete_file(
     # A service without its own `isolate` gets that of the fleet.
     fleet = fleet.with_specs(
         {
-            name: dataclasses.replace(service.spec, isolate=declaration.protection.isolate)
+            name: dataclasses.replace(service.spec, isolate=layout.protection.isolate)
             for name, service in fleet.services.items()
             if not service.states_isolation
         }
     )
     fleet = keep_repeated_jobs(fleet, state)
-    process_hosts = ProcessHosts(declaration, state, hostnames or {})
+    process_hosts = ProcessHosts(layout, state, hostnames or {})
     refusals: list[SteadError] = [] if is_rollback else list(process_hosts.find_unknown(fleet))
     fleet = process_hosts.resolve(fleet, is_rollback=is_rollback)
     fleet, proxy_settings = split_proxy_settings(fleet)
-    hosts = placement.place_services(declaration, state)
+    hosts = placement.place_services(layout, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     choices = () if is_rollback else _find_open_choices(inputs)
     if lines := [*find_data_lines(inputs), *choices]:
@@ -102,7 +102,7 @@ def complete_file(
     try:
         completion = _imply_settings(inputs, proxy_settings, is_rollback=is_rollback)
     except (ConflictError, InputError) as error:
-        completion = Completion(fleet=fleet, failure=error)
+        completion = Completion(fleet=CompletedFleet.start_from(fleet), failure=error)
     return replace(completion, refusals=tuple(refusals))
 
 
@@ -126,7 +126,7 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
         ]
     )
     completed = replace(
-        fleet,
+        CompletedFleet.start_from(fleet),
         implied_values=implied.values,
         secrets=fleet.secrets | implied.secrets,
         implied_secrets=(*fleet.implied_secrets, *implied.secrets),

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from hart.runtime.local_files import describe_split
 from stead.fleet.backups.plan import list_services_with_data, name_package
 from stead.fleet.implied.settings import Inputs
@@ -37,8 +35,8 @@ def _find_emptied_data(inputs: Inputs) -> Iterator[MissingLine]:
 
 def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
     """Yield a line for each service that would keep different data on each of its hosts."""
-    fleet = replace(inputs.fleet, needs=dict(inputs.needs))
-    for name in list_services_with_data(fleet, inputs.state):
+    fleet = inputs.fleet
+    for name in list_services_with_data(fleet, inputs.state, inputs.needs):
         count, package = _count_hosts(inputs, name), name_package(fleet, name)
         if count < 2 or fleet.services[name].data.is_separate or _may_replicate(inputs, name):
             continue

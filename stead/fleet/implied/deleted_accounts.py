@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from hart.runtime.local_files import SQL_SERVERS
 from hart.runtime.server_login import name_interim_login
-from stead.fleet.fleet_file import FleetFile
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.implied.settings import Inputs
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 
 
-def refuse_lasting_logins(inputs: Inputs, completed: FleetFile) -> None:
+def refuse_lasting_logins(inputs: Inputs, completed: CompletedFleet) -> None:
     """Raise ConflictError unless the release that runs now would disable each deleted account.
 
     A newer release in the same change does not help, because it has never seen the account.
@@ -30,7 +30,7 @@ def refuse_lasting_logins(inputs: Inputs, completed: FleetFile) -> None:
             )
 
 
-def _iter_deleted_accounts(inputs: Inputs, completed: FleetFile, name: str) -> Iterator[str]:
+def _iter_deleted_accounts(inputs: Inputs, completed: CompletedFleet, name: str) -> Iterator[str]:
     group = inputs.get_group(name)
     paths = [*completed.implied_values.get(group, ())]
     paths += [tuple(item.key.split(".")) for item in completed.secret_keys if item.group == group]

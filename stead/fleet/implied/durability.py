@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from hart.runtime.redis_durability import DURABLE_KEY, REDIS, accepts_lost_writes
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.implied.settings import Implied, Inputs
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.missing_lines import MissingLine
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.job_lines import build_job_line, runs_jobs_on_each_host
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.missing_lines import MissingLine
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.model.spec.spec import JobMode
@@ -20,7 +20,7 @@ def find_job_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
             yield build_job_line(fleet.name_table(f"service.{name}"), name)
 
 
-def keep_repeated_jobs(fleet: FleetFile, state: RingState) -> FleetFile:
+def keep_repeated_jobs[Fleet: FleetFile](fleet: Fleet, state: RingState) -> Fleet:
     """Return the file with `jobs` unchanged for each service that may have such a job.
 
     No service changes while a failed change is held, because any edit would try that again.

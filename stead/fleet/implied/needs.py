@@ -10,21 +10,21 @@ from __future__ import annotations
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.redis_durability import REDIS
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.placement import place_services
-from stead.fleet.ring import Ring, RingState
-from supervisor.features.fleet.core.declaration import Declaration
+from stead.fleet.placement import Layout, place_services
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
 def fetch_needs(
-    ring: Ring, fleet: FleetFile, declaration: Declaration, state: RingState
+    ring: Ring, fleet: FleetFile, layout: Layout, state: RingState, origin_keys: tuple[str, ...]
 ) -> dict[str, PackageNeeds]:
     """Return the needs by service. A package that cannot be read keeps its earlier ones."""
     earlier = state.fleet.declaration.needs
     # A file that implies nothing can do without them.
-    may_split_data = any(len(hosts) > 1 for hosts in place_services(declaration, state).values())
-    is_needed = earlier or may_split_data or _may_imply_settings(fleet, declaration)
+    may_split_data = any(len(hosts) > 1 for hosts in place_services(layout, state).values())
+    is_needed = earlier or may_split_data or _may_imply_settings(fleet, layout)
     if not is_needed:
         return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}
@@ -36,20 +36,20 @@ def fetch_needs(
     if drafts:
         request = ReadNeeds(
             drafts=drafts,
-            depot_url=declaration.depot_url,
-            depot_authority=declaration.depot_authority,
-            origin_keys=declaration.origin_keys,
+            depot_url=layout.depot_url,
+            depot_authority=layout.depot_authority,
+            origin_keys=origin_keys,
         )
         reply = ring.send(request)
         needs.update(reply)
     return dict(sorted(needs.items()))
 
 
-def _may_imply_settings(fleet: FleetFile, declaration: Declaration) -> bool:
+def _may_imply_settings(fleet: FleetFile, layout: Layout) -> bool:
     services = fleet.services.values()
     binds = {bind.name for service in services for bind in service.spec.binds}
     return (
-        declaration.protection.isolate
+        layout.protection.isolate
         or any(service.spec.isolate for service in services)
         or fleet.trusted_proxies is not None
         or any(service.site.domains for service in services)

@@ -10,13 +10,12 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.placement import place_services
-from stead.fleet.ring import RingState
+from stead.fleet.placement import Layout, place_services
+from stead.fleet.ring_state import RingState
 from stead.hosts.login import Login
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
-from supervisor.features.fleet.core.declaration import Declaration
 
 
 class ProcessHosts:
@@ -25,14 +24,12 @@ class ProcessHosts:
     `hostnames` has the names of the hosts that are yet to be set up, by their keys in [hosts].
     """
 
-    def __init__(
-        self, declaration: Declaration, state: RingState, hostnames: Mapping[str, str]
-    ) -> None:
+    def __init__(self, layout: Layout, state: RingState, hostnames: Mapping[str, str]) -> None:
         self._state, self._hostnames = state, hostnames
-        self._hosts = place_services(declaration, state)
-        self._keys = {host.member_id or key: key for key, host in declaration.hosts.items()}
+        self._hosts = place_services(layout, state)
+        self._keys = {host.member_id or key: key for key, host in layout.hosts.items()}
 
-    def resolve(self, fleet: FleetFile, *, is_rollback: bool) -> FleetFile:
+    def resolve[Fleet: FleetFile](self, fleet: Fleet, *, is_rollback: bool) -> Fleet:
         """Return the file with names that the hosts recognize.
 
         If the hosts that a rollback names are gone, their process stays where it runs now.

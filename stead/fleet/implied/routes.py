@@ -38,7 +38,7 @@ from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def split_proxy_settings(fleet: FleetFile) -> tuple[FleetFile, Implied]:
+def split_proxy_settings[Fleet: FleetFile](fleet: Fleet) -> tuple[Fleet, Implied]:
     """Take the proxy's [config] table out of a file, and return its keys as implied values.
 
     As a table, it would replace the proxy's whole configuration. A file without domains keeps it.

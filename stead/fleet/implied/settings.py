@@ -21,10 +21,11 @@ from typing import Any
 
 from msgspec import Struct
 
+from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.configuration import read_config
-from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey, to_variable
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.fleet_file import SecretEntry, SecretKey, to_variable
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.features.fleet.core.declaration import ServiceChoices
@@ -39,14 +40,14 @@ class Implied(Struct, frozen=True, kw_only=True):
 
     values: dict[str, dict[KeyPath, object]] = {}
     secrets: dict[str, SecretEntry] = {}
-    risks: tuple[Step, ...] = ()
+    risks: tuple[PlanLine, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def combine(parts: Iterable[Implied]) -> Implied:
     values: dict[str, dict[KeyPath, object]] = {}
     secrets: dict[str, SecretEntry] = {}
-    risks: list[Step] = []
+    risks: list[PlanLine] = []
     notes: list[str] = []
     for part in parts:
         for group, entries in part.values.items():
@@ -61,7 +62,7 @@ def combine(parts: Iterable[Implied]) -> Implied:
 class Inputs(Struct, frozen=True, kw_only=True):
     """A file and its ring. `needs` and `hosts` are by service, and `needs` may lack some."""
 
-    fleet: FleetFile
+    fleet: FleetWithBackups
     state: RingState
     needs: Mapping[str, PackageNeeds]
     hosts: Mapping[str, set[str]]

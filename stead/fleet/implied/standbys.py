@@ -19,7 +19,7 @@ from stead.fleet.fleet_file import UNBUILT_VERSION, FleetFile
 from stead.fleet.implied.logins import is_server
 from stead.fleet.implied.settings import Implied, Inputs
 from stead.fleet.placement import place_services
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.missing_lines import MissingLine
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path

@@ -10,23 +10,27 @@ from contextlib import ExitStack
 
 from msgspec.structs import replace
 
-from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
+from stead.fleet.apply import apply_to_target
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
 from stead.fleet.local.machine import LocalMachine
-from stead.fleet.packages.site import Site
+from stead.fleet.packages.machines import BuildMachines
 from stead.fleet.placement import HostSetup
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.plan_output import show_plan_without_ring
+from stead.fleet.planning import plan_new_ring
 from stead.fleet.ring import Ring
-from stead.fleet.steps import Step
+from stead.fleet.target import Target
 from supervisor.model.messages.ring import GetRingStatus
 
 
 def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     machine = LocalMachine(fleet)
     # This also rejects an invalid file before anything is started.
-    first_steps = plan_new_ring(fleet, options, may_exist=machine.directory.exists())
+    first_lines = plan_new_ring(fleet, options, may_exist=machine.directory.exists())
     if options.dry_run and machine.read_supervisor_build() is None:
-        setup_step = Step("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
-        return show_plan_without_ring(fleet, [setup_step, *first_steps], [], options)
+        setup_line = PlanLine("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
+        return show_plan_without_ring(fleet, [setup_line, *first_lines], [], options)
     # The packages of plans are built for this machine, and stay on it.
     uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
     if not options.dry_run:
@@ -39,16 +43,15 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     if uses_own_depot:
         fleet = replace(fleet, depot_url="")
     ring = Ring(str(machine.root.path))
-    # `setup` identifies the host and the depot, and `site` says where to build and store packages.
     setup = HostSetup(
         member_ids={LOCAL_HOST: ring.send(GetRingStatus()).member},
         depot_url=machine.depot.url if uses_own_depot else "",
     )
     with ExitStack() as cleanup:
-        site = Site(
+        machines = BuildMachines(
             fleet=replace(fleet, builder=""),
             cleanup=cleanup,
             own_depot=machine.depot if uses_own_depot else None,
             build_environ=machine.build_environ,
         )
-        return apply_to_ring(ring, fleet, options, setup, site)
+        return apply_to_target(Target(ring=ring, setup=setup, machines=machines), fleet, options)

@@ -26,7 +26,7 @@ from hart.keys.cache import KeyCache, KeyKind, generate_ring_key
 from hart.root import Root
 from stead.fleet.fleet_file import LOCAL_HOST, LOCAL_STATE_DIR, FleetFile, validate_name
 from stead.fleet.packages import own_depot
-from stead.fleet.packages.site import Archives
+from stead.fleet.packages.machines import Archives
 from stead.hosts.agent.lock import take_lock
 from stead.hosts.ring import START_TIMEOUT_S
 from stead.hosts.running_jobs import Scope

@@ -1,7 +1,6 @@
 """Prepare the build of one service's plan, with the builder that projects use.
 
-The *site* has the fleet's build machines and its depot. The builder works through an *agent*, a
-process on this machine or on one that is reached over SSH.
+The builder works through an *agent*, a process on this machine or on one that is reached over SSH.
 
 A *target* is a platform such as `x86_64-linux`. A plan is either a directory of the user's, or
 *shipped* with Stead, like `postgresql`.
@@ -22,7 +21,7 @@ from builder.execution.faults import Fault
 from hart.keys.format import parse_key
 from stead.clones import get_deployer_name
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.packages.site import Archives, Site
+from stead.fleet.packages.machines import Archives, BuildMachines
 from stead.fleet.records import DeployerKey
 from stead.hosts.build import Builder
 from stead.hosts.build_source import BuildSource
@@ -40,7 +39,7 @@ class BuildJob(Struct, frozen=True):
     """The build of a service for a target. `hosts` has the service's hosts, by their keys."""
 
     fleet: FleetFile
-    site: Site
+    machines: BuildMachines
     service: str
     target: str
     hosts: Mapping[str, HostSystem]
@@ -61,7 +60,7 @@ class BuildJob(Struct, frozen=True):
             name=f"{fleet.origin}.{self.service}",
             directory=directory,
             user_name=get_deployer_name(fleet.directory),
-            depot_url=self.site.depot_url,
+            depot_url=self.machines.depot_url,
             has_chosen_builder=bool(fleet.builder),
             glibc_by_host={
                 Login.parse(host): system.glibc
@@ -86,7 +85,7 @@ class BuildJob(Struct, frozen=True):
                 provided_keys=self._list_provided_keys(),
             ),
         )
-        return Builder(self.site.open_builder(self.target, list(self.hosts)), source)
+        return Builder(self.machines.open_builder(self.target, list(self.hosts)), source)
 
     def build(self, builder: Builder, *, force: bool) -> str:
         """Build the service's plan, and return the release."""
@@ -107,7 +106,7 @@ class BuildJob(Struct, frozen=True):
         plan = self.fleet.plans[self.service]
         if not plan.is_shipped:
             return plan.directory
-        parent = self.site.cleanup.enter_context(TemporaryDirectory(prefix="stead-plan-"))
+        parent = self.machines.cleanup.enter_context(TemporaryDirectory(prefix="stead-plan-"))
         return shutil.copytree(plan.directory, Path(parent, plan.text))
 
     def read_result(

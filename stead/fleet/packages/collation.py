@@ -22,7 +22,8 @@ from hart.runtime.database_data import UNRECORDED_COLLATION, get_major_version
 from hart.runtime.postgresql_variant import POSTGRESQL, parse_plan_name
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.postgresql_versions import CLASSIC_VERSION
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError, SteadError, UnavailableError
 from supervisor.features.fleet.planning_messages import ReadCollation
 

@@ -14,8 +14,7 @@ Nothing here changes what runs. An upload only adds a release to the depot's `un
 A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
 
 A *plan* is a service's build recipe. A `Build` records which release was built from which hash of
-the sources, and `Records` has the builds and the keys that have signed them. The `site` gives
-access to the build machines, the depot and the hosts' copies of packages.
+the sources, and `Records` has the builds and the keys that have signed them.
 """
 
 from __future__ import annotations
@@ -30,7 +29,8 @@ from msgspec.structs import replace
 from builder.execution.faults import Fault
 from hart.ident import Ident
 from hart.target import host_target
-from stead.fleet.fleet_file import FleetFile, make_unbuilt_ident
+from stead.fleet.completed_fleet import FleetWithBackups
+from stead.fleet.fleet_file import make_unbuilt_ident
 from stead.fleet.implied.durability import needs_durable_release
 from stead.fleet.implied.standbys import needs_synchronous_release, refuse_asynchronous_promotion
 from stead.fleet.packages.collation import (
@@ -40,7 +40,8 @@ from stead.fleet.packages.collation import (
     find_server,
     list_holds,
 )
-from stead.fleet.packages.site import HostAccess, Site
+from stead.fleet.packages.machines import BuildMachines, HostAccess
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.records import (
     DeployerKey,
     Records,
@@ -49,8 +50,8 @@ from stead.fleet.records import (
     update_records,
 )
 from stead.fleet.refusals import refuse_all
-from stead.fleet.ring import Ring, RingState
-from stead.fleet.steps import Step
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
@@ -95,7 +96,7 @@ class Releases(Struct, frozen=True, kw_only=True):
     idents: Mapping[str, Ident] = {}  # By service.
     records: Records = Records()
     source_paths: tuple[Path, ...] = ()
-    steps: tuple[Step, ...] = ()
+    lines: tuple[PlanLine, ...] = ()
     notes: tuple[str, ...] = ()
     drift: tuple[str, ...] = ()
 
@@ -130,16 +131,16 @@ class ReleaseFinder:
 
     def __init__(
         self,
-        fleet: FleetFile,
+        fleet: FleetWithBackups,
         ring: Ring,
         state: RingState,
-        site: Site,
+        machines: BuildMachines,
         systems: Mapping[str, Mapping[str, HostSystem]],
         options: BuildOptions,
         *,
         is_dry_run: bool,
     ) -> None:
-        self._fleet, self._ring, self._state, self._site = fleet, ring, state, site
+        self._fleet, self._ring, self._state, self._machines = fleet, ring, state, machines
         self._systems, self._options, self._is_dry_run = systems, options, is_dry_run
         self._records = add_saved_records(
             read_records(state.fleet.declaration, fleet.origin_keys),
@@ -149,7 +150,7 @@ class ReleaseFinder:
         self._keys: dict[str, DeployerKey] = dict(self._records.keys)
         self._sources: dict[str, Sources] = {}  # By service.
         self._builds_by_hash: dict[str, Build | None] = {}
-        self._steps: list[Step] = []
+        self._lines: list[PlanLine] = []
         self._notes: list[str] = []
         self._drift: list[str] = []
         self._missing: set[str] = set()  # The releases that the depot lacks.
@@ -192,7 +193,7 @@ class ReleaseFinder:
             },
             records=update_records(current, self._records, self._keys, fleet.origin_keys),
             source_paths=tuple(path for item in self._sources.values() for path in item.paths),
-            steps=tuple(self._steps),
+            lines=tuple(self._lines),
             notes=tuple(self._notes),
             drift=tuple(self._drift),
         )
@@ -250,7 +251,7 @@ class ReleaseFinder:
 
     def _list_running_releases(self) -> Iterator[tuple[str, str]]:
         """Yield the services without a plan that keep their release, and that release."""
-        if not self._site.depot_url:
+        if not self._machines.depot_url:
             return
         for name, service in self._fleet.services.items():
             spec = service.spec
@@ -274,7 +275,7 @@ class ReleaseFinder:
     def _list_missing(self, releases: Sequence[str]) -> set[str]:
         if not releases:
             return set()
-        url, authority = self._site.depot_url, self._site.depot_authority
+        url, authority = self._machines.depot_url, self._machines.depot_authority
         request = CheckDepot(url=url, authority=authority, releases=sorted(set(releases)))
         try:
             missing = self._ring.send(request)
@@ -349,12 +350,14 @@ class ReleaseFinder:
 
     def _restore(self, name: str, release: str, channel: str = "") -> bool:
         """Copy a release from a host to the depot, and return whether that is possible."""
-        depot = self._site.own_depot
-        archives = self._site.find_copy(release, list(self._systems[name])) if depot else None
+        depot = self._machines.own_depot
+        archives = self._machines.find_copy(release, list(self._systems[name])) if depot else None
         if depot is None or archives is None:
             return False
-        self._record_step(
-            Step("upload", release, f"the depot lacks it, and {archives.agent.shown_name} has it")
+        self._record_line(
+            PlanLine(
+                "upload", release, f"the depot lacks it, and {archives.agent.shown_name} has it"
+            )
         )
         if not self._is_dry_run:
             depot.store(archives, self._list_trusted_keys(), channel)
@@ -399,13 +402,13 @@ class ReleaseFinder:
         self._keys = {**promotion.records.keys, **self._keys}
         if not self._list_missing([build.release]):
             return build
-        depot = self._site.own_depot
+        depot = self._machines.own_depot
         archives = promotion.hosts.find_copy(build.release, []) if depot else None
         if depot is None or archives is None:
             advice = f"apply the file to {promotion.name} first"
             cause = f"is neither in this depot nor on a host of {promotion.name}"
             raise NotFoundError(f"release {build.release}", cause, next=advice)
-        self._record_step(Step("upload", build.release, f"{promotion.name} has it"))
+        self._record_line(PlanLine("upload", build.release, f"{promotion.name} has it"))
         if not self._is_dry_run:
             depot.store(archives, self._list_trusted_keys())
         return build
@@ -413,17 +416,21 @@ class ReleaseFinder:
     def _build(self, name: str, reason: str) -> Build | None:
         """Build and upload a plan, and return its record, or None in a dry run."""
         held_packages = tuple(dict.fromkeys(self._list_holds(name)))
-        self._record_step(Step("build", name, f"{reason}; plan: {self._fleet.plans[name].text}"))
+        self._record_line(
+            PlanLine("build", name, f"{reason}; plan: {self._fleet.plans[name].text}")
+        )
         if self._is_dry_run:
             return None
         from stead.fleet.packages import building, visibility  # Most commands build nothing.
 
-        self._site.check_upload()
+        self._machines.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
-        if self._site.own_depot is None and not fleet.plans[name].is_shipped:
+        if self._machines.own_depot is None and not fleet.plans[name].is_shipped:
             previous = self._state.fleet.declaration.list_built_releases().get(name)
             visibility.refuse_public_upload(fleet, previous, target)
-        job = building.BuildJob(fleet, self._site, name, target, self._systems[name], held_packages)
+        job = building.BuildJob(
+            fleet, self._machines, name, target, self._systems[name], held_packages
+        )
         ignored_sources = () if before.is_shipped else before.local_files
         builder = job.open_builder(
             self._options.accepted, ignored_sources, sandbox=self._options.sandbox
@@ -459,8 +466,8 @@ class ReleaseFinder:
                     "has the name of another key of the fleet",
                     next=f"delete {builder.keys_dir}/{key_name}.*, and use --rebuild {name}",
                 )
-        if self._site.own_depot is not None:
-            self._site.own_depot.store(archives, self._list_trusted_keys())
+        if self._machines.own_depot is not None:
+            self._machines.own_depot.store(archives, self._list_trusted_keys())
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         self._built.add(release)
@@ -506,8 +513,8 @@ class ReleaseFinder:
     def _fetch_collation(self, server: Server, release: str) -> str | None:
         request = ReadCollation(
             release=release,
-            depot_url=self._site.depot_url,
-            depot_authority=self._site.depot_authority,
+            depot_url=self._machines.depot_url,
+            depot_authority=self._machines.depot_authority,
             origin_keys=tuple(self._list_trusted_keys()),
         )
         return fetch_collation(self._ring, server.members, request)
@@ -517,10 +524,10 @@ class ReleaseFinder:
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]
 
-    def _record_step(self, step: Step) -> None:
-        self._steps.append(step)
+    def _record_line(self, line: PlanLine) -> None:
+        self._lines.append(line)
         if not self._is_dry_run:
-            say(f"{step}: {step.reason}")
+            say(f"{line}: {line.reason}")
 
     def _make_placeholder(self, name: str) -> Ident:
         declared = self._state.fleet.declaration.services.get(name)

@@ -18,10 +18,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.fleet.aws_roles import AwsRole
-from stead.fleet.fleet_file import FleetFile, SecretKey
+from stead.fleet.completed_fleet import CompletedFleet
+from stead.fleet.fleet_file import SecretKey
 from stead.fleet.placement import list_pinned
 from stead.fleet.present_secrets import name_present_value
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.backup_rules import is_key_group
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.planning_messages import GroupFacts, SecretFacts
@@ -35,7 +36,7 @@ RULE_START: Final = "[[host]]\n"
 class Inputs(Struct, frozen=True, kw_only=True):
     """Everything that the planning of secrets depends on."""
 
-    fleet: FleetFile
+    fleet: CompletedFleet
     declaration: Declaration  # The declaration that the command will publish.
     state: RingState
     sockets: frozenset[str] = frozenset()  # The members whose control sockets the command can use.

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.fleet_file import SecretKey, to_variable
 from stead.fleet.placement import list_pinned
+from stead.fleet.running_services import list_running
 from stead.fleet.secrets.actions import Destination, NewValue, Planned, StoreValue
 from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
 from stead.fleet.steps import Step
-from stead.fleet.takeover import list_running
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean

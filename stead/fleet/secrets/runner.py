@@ -17,9 +17,11 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from stead.fleet.fleet_file import FleetFile, SecretKey
+from stead.fleet.completed_fleet import CompletedFleet
+from stead.fleet.fleet_file import SecretKey
 from stead.fleet.placement import HostSetup
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.actions import (
     AddHosts,
     AddRoleKeys,
@@ -62,7 +64,7 @@ READERS_WAIT_S: Final = 30.0
 
 def read_inputs(
     ring: Ring,
-    fleet: FleetFile,
+    fleet: CompletedFleet,
     declaration: Declaration,
     state: RingState,
     setup: HostSetup,

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 
 from hart.config.secret_names import generate_secret
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.fleet_file import FleetFile, to_variable
 from stead.fleet.secrets.actions import NewValue
 from steadlib.cli import questions
@@ -29,7 +30,7 @@ def list_supplied_secrets(fleet: FleetFile) -> frozenset[str]:
     return frozenset(name for name in fleet.secrets if os.environ.get(to_variable(name)))
 
 
-def obtain_value(fleet: FleetFile, needed: NewValue, *, can_prompt: bool) -> str:
+def obtain_value(fleet: CompletedFleet, needed: NewValue, *, can_prompt: bool) -> str:
     """Return the value in its stored form, or raise UsageError if no source has one."""
     subject, key = f"secret {needed.name}", needed.first_key
     if needed.name in fleet.provided_values:

@@ -17,7 +17,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from stead.fleet.fleet_file import FleetFile, SecretEntry, SecretKey
+from stead.fleet.completed_fleet import CompletedFleet
+from stead.fleet.fleet_file import SecretEntry, SecretKey
 from stead.fleet.present_secrets import find_present_version
 from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.values import ValuePlanner
@@ -26,7 +27,7 @@ from supervisor.features.fleet.messages import build_unversioned_error
 from supervisor.model.secrets.versions import choose_next_version
 
 
-def choose_secret_versions(inputs: Inputs, earlier_versions: Mapping[str, int]) -> FleetFile:
+def choose_secret_versions(inputs: Inputs, earlier_versions: Mapping[str, int]) -> CompletedFleet:
     """Return the file with the version of each key.
 
     For a rollback, `earlier_versions` has those that the later revisions have replaced.

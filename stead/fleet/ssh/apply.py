@@ -10,22 +10,27 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stead.fleet.apply import ApplyOptions, apply_to_ring, plan_new_ring, show_plan_without_ring
+from stead.fleet.apply import apply_to_target
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.backups.keys import list_available_keys, refuse_unkept_key
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.packages.site import HostSteps, Site
+from stead.fleet.packages.machines import BuildMachines
 from stead.fleet.placement import HostSetup
-from stead.fleet.plan_text import show_steps
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.plan_output import show_plan_without_ring
+from stead.fleet.plan_prompt import confirm
+from stead.fleet.plan_text import show_plan_lines
+from stead.fleet.planning import plan_new_ring
 from stead.fleet.review import review_file
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import record_hosts
-from stead.fleet.ssh.expulsion import SshRemovals
-from stead.fleet.ssh.network import SshNetwork
+from stead.fleet.ssh.logins import SshLogins
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.ssh.settled import find_settled_members
 from stead.fleet.ssh.setup import Setup
-from stead.fleet.steps import Step, confirm
+from stead.fleet.target import Target
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.cli.invocation import use_relay
@@ -68,19 +73,19 @@ class SshRing(Ring):
 
 def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
     with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
-        setup, steps = Setup(connections, assume_yes=options.yes), list[Step]()
+        setup, lines = Setup(connections, assume_yes=options.yes), list[PlanLine]()
         connections.is_fleet_locked = options.is_fleet_locked
         if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
             if not options.dry_run:
                 connections.lock([connections.contact], "apply")
         else:
-            steps = set_up_hosts(setup, options)
+            lines = set_up_hosts(setup, options)
             if not connections.contact:  # This dry run has no supervisor to ask.
-                first_steps = plan_new_ring(fleet, options) if setup.is_new_ring else []
+                first_lines = plan_new_ring(fleet, options) if setup.is_new_ring else []
                 drift = list(map(str, connections.failures.values()))
-                return show_plan_without_ring(fleet, [*steps, *first_steps], drift, options)
+                return show_plan_without_ring(fleet, [*lines, *first_lines], drift, options)
             if options.dry_run and not options.as_json:
-                show_steps(steps)
+                show_plan_lines(lines)
             members = setup.list_members() if options.dry_run else connections.usable
             member_ids = {entry: connections.open_member(entry).member_id for entry in members}
         if not options.dry_run:
@@ -91,25 +96,23 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             depot_url=setup.depot.url if setup.depot else "",
             depot_authority=setup.depot.authority if setup.depot else "",
             depot_host=setup.depot_host if has_chosen_depot else "",
-            steps=tuple(steps),
+            lines=tuple(lines),
             failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
         )
-        host_steps: list[HostSteps] = [SshNetwork(setup, member_ids)]
-        if options.expels_hosts:
-            host_steps.append(SshRemovals(connections))
-        site = Site(
+        machines = BuildMachines(
             fleet=fleet,
             cleanup=connections,
             assume_yes=options.yes,
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
-            host_steps=host_steps,
         )
-        return apply_to_ring(SshRing(result, connections), fleet, options, result, site)
+        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids)
+        target = Target(ring=ring, setup=result, machines=machines, logins=logins)
+        return apply_to_target(target, fleet, options)
 
 
-def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
-    """Plan the setup of all hosts, carry it out unless this is a dry run, and return its steps."""
+def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
+    """Plan the setup of all hosts, carry it out unless this is a dry run, and return its lines."""
     fleet = setup.fleet
     if not options.dry_run:
         setup.connections.try_each(setup.connections.log_in)
@@ -118,9 +121,11 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
     state = read_ring(setup)
     setup.place_depot(state.fleet if state else None)
     setup.programs.choose(state, is_new_ring=setup.is_new_ring)
-    steps = [
-        Step("set up", entry, ", ".join(lines), shown_subject=setup.connections.introduce(entry))
-        for entry, lines in setup.describe().items()
+    lines = [
+        PlanLine(
+            "set up", entry, ", ".join(parts), shown_subject=setup.connections.introduce(entry)
+        )
+        for entry, parts in setup.describe().items()
     ]
     # An invalid file is rejected before the setup changes any host.
     hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
@@ -128,24 +133,24 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[Step]:
         plan_new_ring(fleet, options, hostnames)
         if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
             refuse_unkept_key(fleet)
-        steps[:0] = setup.plan_replacement()
+        lines[:0] = setup.plan_replacement()
     elif state is not None and state.fleet.revision:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)
     if options.dry_run:
         if members := setup.list_members():
             setup.choose_contact(members)
-        return steps
-    undo_steps = []
-    if steps and state is not None and options.clone is not None and not options.may_undo:
+        return lines
+    undo_lines = []
+    if lines and state is not None and options.clone is not None and not options.may_undo:
         # An outdated clone must not give the ring key to a host that has been retired since.
-        undo_steps = options.clone.plan_undo(state.fleet.history)
-    if steps and not options.as_json:
+        undo_lines = options.clone.plan_undo(state.fleet.history)
+    if lines and not options.as_json:
         say(f"setting up the hosts of the fleet {fleet.name}")
-        show_steps([*undo_steps, *steps])
+        show_plan_lines([*undo_lines, *lines])
     if not options.yes:
-        confirm([*undo_steps, *steps], can_prompt=options.can_prompt)
+        confirm([*undo_lines, *lines], can_prompt=options.can_prompt)
     setup.run()
-    return steps
+    return lines
 
 
 def read_ring(setup: Setup) -> RingState | None:

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from stead.clones import get_deployer_name
 from stead.fleet.cloud import CloudHosts, open_instances
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.rules import SURVEY_SCRIPT, HostSurvey
 from stead.hosts.connection import Agent
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently

@@ -18,8 +18,8 @@ from hart.toml import loads
 from stead import clones
 from stead.fleet.environments import select_environment
 from stead.fleet.fleet_file import HOST, FleetFile
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.ssh.rules import HostSurvey
-from stead.fleet.steps import Step
 from stead.hosts.local_state import get_last_hosts_path
 from stead.missing_lines import MissingLine, refuse_missing_lines
 from steadlib.errors import SteadError
@@ -74,8 +74,8 @@ def _read_ssh_hosts(fleet: FleetFile, text: str) -> list[str]:
 
 def plan_replacement(
     fleet: FleetFile, earlier_hosts: Sequence[str], surveys: Mapping[str, HostSurvey]
-) -> list[Step]:
-    """Return the step that confirms a new ring, or raise an error if the earlier one still runs.
+) -> list[PlanLine]:
+    """Return the line that confirms a new ring, or raise an error if the earlier one still runs.
 
     `surveys` has the earlier hosts that can be reached.
     """
@@ -100,4 +100,4 @@ def plan_replacement(
         "services start without their data, unless a backup has it"
     )
     advice = "list a host that has the fleet's data, so that the data can move"
-    return [Step("replace", f"the ring {fleet.name}", reason, is_removal=True, advice=advice)]
+    return [PlanLine("replace", f"the ring {fleet.name}", reason, is_removal=True, advice=advice)]

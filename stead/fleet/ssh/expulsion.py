@@ -1,6 +1,6 @@
 """Take hosts that have left a fleet's file out of its ring, and replace the keys that they know.
 
-removal_rules.py decides which ones `stead apply` takes out. A host is named by its *entry* in
+leaving_hosts.py decides which ones `stead apply` takes out. A host is named by its *entry* in
 [hosts], such as `root@web1`, and in the ring by its member ID.
 """
 
@@ -9,80 +9,60 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 
-from stead.fleet import cloud
-from stead.fleet.ring import RingState
-from stead.fleet.ssh import removal_rules, teardown
+from stead.fleet import cloud, leaving_hosts
+from stead.fleet.ssh import teardown
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import list_earlier_hosts
 from stead.fleet.ssh.operations import ReplaceDepotToken
-from stead.fleet.steps import Step
 from stead.hosts.operations import ExportRingKey
 from steadlib.cli.console import say
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.depot_access import find_declared_depot_host
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.messages.access import GetJoinRules
 from supervisor.model.messages.ring import DepartRing
 
 
-class SshRemovals:
-    """The hosts that leave during one `stead apply`. Call `plan`, `prepare` and then `finish`."""
+def expel_idle_hosts(connections: Connections, planned_ids: Collection[str]) -> None:
+    """Stop and expel those of the planned members that have unloaded their services by now."""
+    state = connections.read_state(connections.contact)
+    member_ids = [
+        host.member_id
+        for host in leaving_hosts.list_leaving_hosts(state.fleet.declaration, state)
+        if host.member_id in planned_ids and not leaving_hosts.list_services(host, state)
+    ]
+    entries = _find_entries(connections, member_ids)
+    surveys = teardown.survey_hosts(connections, list(entries.values()))
+    teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
+    expel_members(connections, member_ids)
+    stopped = {key for key, entry in entries.items() if entry not in connections.failures}
+    if names := state.name_members(set(member_ids) - stopped):
+        raise UnavailableError(
+            summarize_names(names),
+            "is expelled, but could not be stopped over SSH, and still has copies of secrets; "
+            "the rest of the file was applied",
+            next="stead host remove USER@HOST, or erase the host's disk",
+        )
 
-    def __init__(self, connections: Connections) -> None:
-        self._connections = connections
-        self._member_ids: set[str] = set()
 
-    def plan(self, declaration: Declaration, state: RingState) -> list[Step]:
-        hosts = removal_rules.list_leaving_hosts(declaration, state)
-        self._member_ids = {host.member_id for host in hosts}
-        return list(map(removal_rules.describe_removal, hosts))
+def _find_entries(connections: Connections, member_ids: Collection[str]) -> dict[str, str]:
+    """Return the entries that still lead to these members, by member ID."""
+    entries: dict[str, str] = {}
 
-    def prepare(self) -> None:
-        if self._member_ids:
-            update_key_copy(self._connections)
+    def identify(entry: str) -> None:
+        if (member_id := connections.open_member(entry).member_id) in member_ids:
+            entries[member_id] = entry
 
-    def finish(self) -> None:
-        if not self._member_ids:
-            return
-        connections = self._connections
-        state = connections.read_state(connections.contact)
-        member_ids = [
-            host.member_id
-            for host in removal_rules.list_leaving_hosts(state.fleet.declaration, state)
-            if host.member_id in self._member_ids and not removal_rules.list_services(host, state)
-        ]
-        entries = self._find_entries(member_ids)
-        surveys = teardown.survey_hosts(connections, list(entries.values()))
-        teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
-        expel_members(connections, member_ids)
-        stopped = {key for key, entry in entries.items() if entry not in connections.failures}
-        if names := state.name_members(set(member_ids) - stopped):
-            raise UnavailableError(
-                summarize_names(names),
-                "is expelled, but could not be stopped over SSH, and still has copies of secrets; "
-                "the rest of the file was applied",
-                next="stead host remove USER@HOST, or erase the host's disk",
-            )
-
-    def _find_entries(self, member_ids: Collection[str]) -> dict[str, str]:
-        """Return the entries that still lead to these members, by member ID."""
-        connections, entries = self._connections, dict[str, str]()
-
-        def identify(entry: str) -> None:
-            if (member_id := connections.open_member(entry).member_id) in member_ids:
-                entries[member_id] = entry
-
-        declared = connections.former_members
-        candidates = {declared[member_id] for member_id in member_ids if member_id in declared}
-        if not declared.keys() >= set(member_ids):  # An earlier revision has dropped a line.
-            candidates.update(list_earlier_hosts(connections.fleet))
-            candidates.difference_update(connections.fleet.hosts)
-            connections.add_former_hosts(candidates)
-        connections.try_each(identify, sorted(candidates), is_quiet=True)
-        return entries
+    declared = connections.former_members
+    candidates = {declared[member_id] for member_id in member_ids if member_id in declared}
+    if not declared.keys() >= set(member_ids):  # An earlier revision has dropped a line.
+        candidates.update(list_earlier_hosts(connections.fleet))
+        candidates.difference_update(connections.fleet.hosts)
+        connections.add_former_hosts(candidates)
+    connections.try_each(identify, sorted(candidates), is_quiet=True)
+    return entries
 
 
 def update_key_copy(connections: Connections) -> None:

@@ -1,7 +1,7 @@
 """Give a fleet's SSH hosts the private network that the file asks for.
 
-`prepare` runs before the revision is published. It connects new hosts, adds new groups and moves
-the traffic, so that a new service has its final address from its first start. `finish` runs once
+`connect` runs before the revision is published. It connects new hosts, adds new groups and moves
+the traffic, so that a new service has its final address from its first start. `trim` runs once
 the hosts follow the revision, and removes what no service uses any more. Both can be repeated.
 
 A network's *peers* are the hosts that have links to each other. A peer becomes a *user* once its
@@ -18,19 +18,17 @@ from contextlib import suppress
 from typing import Final
 
 from stead.clones import get_deployer_name
-from stead.fleet.placement import place_services
-from stead.fleet.ring import RingState
-from stead.fleet.ssh import network_plan
-from stead.fleet.ssh.network_plan import NetworkPlan, get_network
+from stead.fleet import network_plan
+from stead.fleet.network_plan import NetworkPlan, get_network
+from stead.fleet.plan_steps import ConnectPrivateNetwork, TrimPrivateNetwork
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.setup import Setup
-from stead.fleet.steps import Step
 from stead.hosts import network_rules, tunnels
 from stead.hosts.host import HostConnection, map_concurrently
 from steadlib.cli.console import say, warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
-from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.private_network.rules import Link, NetworkConfig
 from supervisor.model.private_network import FLEET_NETWORK
 
@@ -40,7 +38,7 @@ POLL_S: Final = 0.5
 
 
 class SshNetwork:
-    """The private network during one `stead apply`. Call `plan`, `prepare` and then `finish`.
+    """The private network during one `stead apply`.
 
     `member_ids` has the member ID of each usable host, by its entry in [hosts].
     """
@@ -48,38 +46,26 @@ class SshNetwork:
     def __init__(self, setup: Setup, member_ids: Mapping[str, str]) -> None:
         self._setup, self._connections = setup, setup.connections
         self._entries = {member_id: entry for entry, member_id in member_ids.items()}
-        self._plan = NetworkPlan()
-        self._placement: dict[str, set[str]] = {}  # The declared hosts of each group.
         self._broken_link: UnavailableError | None = None
 
-    def plan(self, declaration: Declaration, state: RingState) -> list[Step]:
-        network_plan.check_names(declaration, self._setup.fleet.source)
-        unlinked = self._list_unlinked(state) if declaration.protection.private_network else []
-        self._plan = network_plan.plan_network(declaration, state, self._entries, unlinked)
-        self._placement = {
-            str(declaration.services[name].parse().service_group): hosts
-            for name, hosts in place_services(declaration, state).items()
-        }
-        return list(network_plan.list_steps(self._plan, state))
-
-    def prepare(self) -> None:
-        plan = self._plan
+    def connect(self, step: ConnectPrivateNetwork) -> None:
+        plan = step.network
         # Joining hosts are about to become users. Broken ones are users without a working link.
         if plan.joining or plan.broken:
-            self._connect()
+            self._link_hosts()
         if plan.joining:
-            self._admit(plan.joining)
+            self._admit(plan)
         elif plan.added_groups:
-            receivers = set[str]().union(*(self._placement[group] for group in plan.added_groups))
-            self._move(users=get_network(self._read_config()).users, receivers=receivers)
+            receivers = set[str]().union(*(step.hosts_by_group[name] for name in plan.added_groups))
+            self._move(plan, users=get_network(self._read_config()).users, receivers=receivers)
         elif plan.is_turned_off:
             say("moving traffic out of the private network")
-            self._move(users=(), receivers=self._entries)
+            self._move(plan, users=(), receivers=self._entries)
 
-    def finish(self) -> None:
-        plan = self._plan
+    def trim(self, step: TrimPrivateNetwork) -> None:
+        plan = step.network
         if plan.leaving or plan.removed_groups or plan.idle:
-            self._remove_unused()
+            self._remove_unused(plan)
         if self._broken_link is not None:
             self._broken_link.cause += "; the rest of the file was applied"
             raise self._broken_link
@@ -101,7 +87,7 @@ class SshNetwork:
             self._connections.open_contact(), self._open(receivers), user_name
         )
 
-    def _list_unlinked(self, state: RingState) -> list[str]:
+    def list_unlinked_hosts(self, state: RingState) -> list[str]:
         """Return the users that the contact does not reach. Asking all hosts would need logins."""
         contact, users = (
             self._connections.open_contact(),
@@ -124,7 +110,7 @@ class SshNetwork:
         installed = self._setup.surveys[entry].system.program_idents
         tunnels.load_service(host, installed, self._setup.fleet.source)
 
-    def _connect(self) -> None:
+    def _link_hosts(self) -> None:
         """Test the links of all hosts. A broken link that is already in use holds up no edit."""
         config, writer = self._read_config(), self._build_writer(self._entries)
         tunnels.check_range(config, self._connections.open_contact().label)
@@ -142,31 +128,33 @@ class SshNetwork:
             warn(str(error))
             self._broken_link = error
 
-    def _admit(self, joining: Collection[str]) -> None:
+    def _admit(self, plan: NetworkPlan) -> None:
         """Make the joining hosts users, which restarts their services with new addresses."""
-        state = self._read_state()
+        state, joining = self._read_state(), plan.joining
         users = set(get_network(network_plan.read_config(state)).users)
-        serving = [state.get_group(group).serving for group in sorted(self._plan.groups)]
+        serving = [state.get_group(group).serving for group in sorted(plan.groups)]
         if any(member in joining for members in serving for member in members):
             say("moving traffic into the private network")
         # A part of each group moves first, so that the rest serves while that part restarts.
         if first := network_plan.choose_first_movers(joining, serving):
-            self._move(users | first, self._entries)
-        self._move(users.union(joining), self._entries)
+            self._move(plan, users | first, self._entries)
+        self._move(plan, users.union(joining), self._entries)
 
-    def _move(self, users: Collection[str], receivers: Iterable[str]) -> None:
+    def _move(self, plan: NetworkPlan, users: Collection[str], receivers: Iterable[str]) -> None:
         """Set the users, add the new groups, and wait for the services that get new addresses."""
         before = self._read_state()
         config = network_plan.read_config(before)
         if FLEET_NETWORK not in config.networks:
             return  # No host could be set up.
-        groups = sorted(self._plan.groups.union(get_network(config).groups))
+        groups = sorted(plan.groups.union(get_network(config).groups))
         moved = network_rules.with_users(config, FLEET_NETWORK, users, groups)
         self._build_writer(receivers).write(config, moved)
-        self._await_restarts(before, config, moved)
+        self._await_restarts(plan, before, config, moved)
 
     @show_still_running("the move of the traffic")
-    def _await_restarts(self, before: RingState, old: NetworkConfig, new: NetworkConfig) -> None:
+    def _await_restarts(
+        self, plan: NetworkPlan, before: RingState, old: NetworkConfig, new: NetworkConfig
+    ) -> None:
         """Wait until the members that were serving have restarted with their new addresses.
 
         The others are ignored, because a broken service must not delay the apply that repairs it.
@@ -176,7 +164,7 @@ class SshNetwork:
             for group in get_network(new).groups
         }
         # An interrupted command may have left services that still need the tunnel.
-        if not (self._plan.is_turned_off or network_plan.has_movers(serving, old, new)):
+        if not (plan.is_turned_off or network_plan.has_movers(serving, old, new)):
             return
         hosts = self._open(set[str]().union(*serving.values()))
         busy_at = time.monotonic()
@@ -200,9 +188,9 @@ class SshNetwork:
                 next=f"stead --on {entry} why {row.service}; then apply the file again",
             )
 
-    def _remove_unused(self) -> None:
+    def _remove_unused(self, plan: NetworkPlan) -> None:
         """Take unneeded hosts and groups out of the network, and unload those hosts' tunnels."""
-        plan, config = self._plan, self._read_config()
+        config = self._read_config()
         remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
         if FLEET_NETWORK in remaining.networks:
             users = get_network(remaining).users

@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from hart.evidence.bundle import SUFFIX as ATTESTATIONS_SUFFIX
-from stead.fleet.packages.site import Archives
+from stead.fleet.packages.machines import Archives
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import (
     INCOMING_DIR,

@@ -14,7 +14,7 @@ from msgspec import Struct
 from stead.bundle.parts import PROXY, TUNNEL
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.protection import choose_protection
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_PACKAGE

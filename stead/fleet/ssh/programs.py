@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from stead.bundle.parts import PROXY, TITLES
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.program_rules import Needs, ProgramGroup, choose_needs, list_outdated_hosts
 from stead.fleet.ssh.rules import HostSurvey

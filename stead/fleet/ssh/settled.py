@@ -18,7 +18,7 @@ the full setup, which reports the problem.
 from __future__ import annotations
 
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from stead.fleet.ssh import rules
 from stead.fleet.ssh.depot_host import choose_depot_host
 from stead.fleet.ssh.operations import DepotAddress

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.ssh import earlier_hosts, rules
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.depot_host import choose_depot_host, is_depot_alive, list_anonymous_hosts
@@ -21,7 +22,6 @@ from stead.fleet.ssh.operations import DepotAddress, StartDepot
 from stead.fleet.ssh.programs import HostPrograms
 from stead.fleet.ssh.rules import PROBED_RELEASE, HostSurvey
 from stead.fleet.ssh.teardown import ERASE_RING_KEYS_SCRIPT
-from stead.fleet.steps import Step
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
 from stead.hosts.bundles.sources import Sources
@@ -73,7 +73,7 @@ class Setup:
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
-    def plan_replacement(self) -> list[Step]:
+    def plan_replacement(self) -> list[PlanLine]:
         """Return the step that confirms a new ring, if the fleet has had another one."""
         earlier, surveys = earlier_hosts.list_earlier_hosts(self.fleet), {}
         unlisted = [entry for entry in earlier if entry not in self.fleet.hosts]
@@ -108,16 +108,16 @@ class Setup:
         )
 
     def describe(self) -> dict[str, list[str]]:
-        """Return the steps of each surveyed host that needs any."""
-        sources, steps = self._sources, {}
+        """Return what must be done on each surveyed host that needs anything."""
+        sources, work = self._sources, {}
         for entry in filter(self.surveys.__contains__, self.connections.usable):
             survey = self.surveys[entry]
             release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)
-            steps[entry] = rules.describe_setup(
+            work[entry] = rules.describe_setup(
                 self.fleet.name, survey, release, is_depot=entry == self.depot_host
             )
-            steps[entry] += self.programs.describe(entry, release)
-        return {entry: lines for entry, lines in steps.items() if lines}
+            work[entry] += self.programs.describe(entry, release)
+        return {entry: parts for entry, parts in work.items() if parts}
 
     def list_members(self) -> list[str]:
         """Return the usable hosts whose supervisors already ran at the last survey."""

@@ -6,8 +6,9 @@ import pytest
 
 from hart import toml_hints
 from stead.cli.file_excerpt import quote_mistake
-from stead.fleet.apply import ApplyOptions, plan_new_ring
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.fleet_file import parse_fleet_file, read_document
+from stead.fleet.planning import plan_new_ring
 from steadlib.errors import SteadError
 
 OPTIONS = ApplyOptions(

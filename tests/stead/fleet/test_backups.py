@@ -11,9 +11,10 @@ from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
 from stead.fleet.backups import keys
 from stead.fleet.backups.plan import plan_data_risks
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.packages.releases import Releases
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from stead.hosts.backups import local_keys
 from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
 from supervisor.features.fleet.core.declaration import Declaration
@@ -121,9 +122,9 @@ def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(
     def build(*_):
         fleet.lose_host(fleet.hosts[1])
         fleet.wait(60)
-        return Releases(steps=(Step("build", "web", ""),))
+        return Releases(lines=(PlanLine("build", "web", ""),))
 
-    monkeypatch.setattr("stead.fleet.apply.find_releases", build)
+    monkeypatch.setattr("stead.fleet.planning.find_releases", build)
     apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
 
     assert list_data(replacement, "db") == {"1"}
@@ -431,7 +432,16 @@ def test_a_host_that_takes_over_backs_up_to_its_directory_at_once(fleet, worker,
 )
 def test_data_without_backups_is_a_risk_to_accept(ident, needs, count):
     file = replace(build_file({"ident": ident}), needs={"web": PackageNeeds(release="", **needs)})
-    assert len([*plan_data_risks(file, Declaration(), RingState.build_empty(""))]) == count
+    assert (
+        len(
+            [
+                *plan_data_risks(
+                    CompletedFleet.start_from(file), Declaration(), RingState.build_empty("")
+                )
+            ]
+        )
+        == count
+    )
 
 
 @pytest.mark.parametrize(

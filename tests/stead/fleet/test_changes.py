@@ -178,7 +178,7 @@ def test_a_rollout_is_attributed_to_the_deployer_behind_the_login(fleet, monkeyp
     checkout = Checkout(by="Ann", commit="a" * 40, committed_at=0, dirty=False, file_hash="b" * 64)
     monkeypatch.setattr("supervisor.cli.options.get_login_name", lambda: "root")
     monkeypatch.setattr(
-        "stead.fleet.apply.PublishFleet",
+        "stead.fleet.executor.PublishFleet",
         lambda **fields: PublishFleet(**fields | {"checkout": checkout}),
     )
     apply(fleet, build_file(declare("web", 'word = "new"')))

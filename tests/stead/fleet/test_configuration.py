@@ -4,6 +4,7 @@ from tomllib import loads
 
 import pytest
 
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.configuration import build_drafts, describe_unowned_keys
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.declaration import ConfigScope, Declaration, parse_spec
@@ -19,6 +20,7 @@ TOKEN = {"db": {"token": {"secret": f"ring:{GROUP}/db.token"}}}
 def draft(groups, scopes=None, **tables):
     state = build_ring_state(Declaration(config_scopes=scopes or {}), groups)
     file = build_file(**tables)
+    file = CompletedFleet.start_from(file)
     return build_drafts(file, state), list(describe_unowned_keys(file, state))
 
 

@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from stead.fleet.implied.complete import Completion
 from stead.fleet.implied.standbys import count_synchronous_hosts
 from steadlib.errors import ConfigError, ConflictError
+from tests.support.fleet_planning import imply_nothing
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -264,7 +264,7 @@ def test_an_older_server_package_serves_one_client(fleet):
 def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop"))
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: Completion(fleet=fleet)):
+    with patch("stead.fleet.planning.complete_file", imply_nothing):
         apply(fleet, text, "--yes")
     for host in fleet.hosts:
         run(host, "svc", "stop", "shop")

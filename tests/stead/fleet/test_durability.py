@@ -6,11 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from hart.ident import Ident
+from stead.fleet.completed_fleet import FleetWithBackups
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
 from stead.fleet.packages.sources import read_sources
-from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.ring import RingState
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.declaration import Build
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -37,7 +39,7 @@ def build_state(needs):
     file = build_file(needs)
     key = read_sources(file.plans["queue"], "shop", TARGET, []).key
     declaration = replace(
-        build_declaration(file, RingState.build_empty(""), HostSetup()),
+        declare_as_written(file, RingState.build_empty(""), HostSetup()),
         needs={"queue": needs},
         builds=(Build(sources=key, release=needs.release, keys=(), local_hash="other"),),
     )
@@ -45,15 +47,22 @@ def build_state(needs):
 
 
 def complete(file, state, needs):
-    declaration = build_declaration(file, state, HostSetup())
-    return complete_or_refuse(file, declaration, state, {"queue": needs})
+    return complete_or_refuse(file, state, {"queue": needs})
 
 
 def list_builds(file, state):
     ring, systems = MagicMock(), {"queue": {"h1": HostSystem(target=TARGET)}}
     ring.send.return_value = []  # The depot has every release.
-    finder = ReleaseFinder(file, ring, state, MagicMock(), systems, BuildOptions(), is_dry_run=True)
-    return [step.subject for step in finder.run().steps]
+    finder = ReleaseFinder(
+        FleetWithBackups.start_from(file),
+        ring,
+        state,
+        MagicMock(),
+        systems,
+        BuildOptions(),
+        is_dry_run=True,
+    )
+    return [line.subject for line in finder.run().lines]
 
 
 @pytest.mark.parametrize(("is_disposable", "implied"), [(False, None), (True, False)])

@@ -4,10 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.electors import choose_instances, explain_delay, plan_electors
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.ring import RingState
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts
@@ -62,7 +63,7 @@ def plan(listed, *, current, declared="", **settings):
     groups = {GROUP: GroupFacts(electors=list(current), electorate_version=4)}
     facts = RingFacts(member_id="a", now=0, is_locked=False, groups=groups)
     state = RingState(stored, facts, members)
-    return plan_electors(fleet, build_declaration(fleet, state, HostSetup()), state)
+    return plan_electors(fleet, declare_as_written(fleet, state, HostSetup()), state)
 
 
 @pytest.mark.parametrize(
@@ -77,16 +78,16 @@ def plan(listed, *, current, declared="", **settings):
 )
 def test_a_plan_has_a_step_if_the_electors_change(listed, current, declared, removals):
     result = plan(listed, current=current, declared=declared)
-    assert [step.is_removal for step in result.steps] == removals
+    assert [line.is_removal for line in result.lines] == removals
     electors = result.electors[GROUP]
     assert (electors.members, electors.base_version) == (tuple(listed), 4)
 
 
 def test_the_earlier_electors_stay_until_all_listed_ones_have_joined():
     result = plan("ax", current="ab", declared="ab")
-    assert (result.electors[GROUP].members, result.steps, len(result.notes)) == (("a", "b"), [], 1)
+    assert (result.electors[GROUP].members, result.lines, len(result.notes)) == (("a", "b"), [], 1)
 
 
 def test_an_empty_list_withdraws_the_declared_electors():
     result = plan("ab", current="ab", declared="ab", electors=[])
-    assert (result.electors, len(result.steps)) == ({}, 1)
+    assert (result.electors, len(result.lines)) == ({}, 1)

@@ -6,8 +6,7 @@ import pytest
 
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.implied.settings import Inputs
-from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError
 from tests.support.fleet_planning import complete_or_refuse
 
@@ -25,7 +24,7 @@ def list_secrets(*, is_running=False, stored=None, **tables):
         patch.object(Inputs, "is_running", return_value=is_running),
         patch.object(Inputs, "read_stored", return_value=stored),
     ):
-        fleet = complete_or_refuse(file, build_declaration(file, state, HostSetup()), state, {})
+        fleet = complete_or_refuse(file, state, {})
     return {name: [str(key) for key in entry.keys] for name, entry in fleet.secrets.items()}
 
 

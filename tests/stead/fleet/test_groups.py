@@ -3,8 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.groups import plan_groups
-from stead.fleet.placement import HostSetup, build_declaration
+from stead.fleet.placement import HostSetup
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.outcome import Finding, Kind
@@ -36,16 +37,16 @@ def plan(
     **ring_fields,
 ):
     """Plan a file with these settings for a ring that has declared the default ones."""
-    before = build_declaration(build_file(), build_ring_state(Declaration(), {}), HostSetup())
+    before = declare_as_written(build_file(), build_ring_state(Declaration(), {}), HostSetup())
     fleet, state = build_file(settings), build_ring_state(before, {GROUP: facts}, **ring_fields)
     edit = GroupEdit(standing=facts.standing, is_edited=is_edited, differs=differs)
     verdict = GroupVerdict(config=config, release=release, edit=edit if is_compared else None)
-    declaration = build_declaration(fleet, state, HostSetup())
+    declaration = declare_as_written(fleet, state, HostSetup())
     return plan_groups(fleet, declaration, state, {GROUP: verdict}, retry=retry)
 
 
 def list_actions(result):
-    return [step.action for step in result.steps]
+    return [line.action for line in result.lines]
 
 
 @pytest.mark.parametrize(
@@ -68,7 +69,7 @@ def list_actions(result):
 def test_each_difference_is_one_step_on_the_groups_hosts(settings, fields, actions):
     result = plan(settings, **fields)
     assert list_actions(result) == actions
-    assert all(step.hosts == ("h1",) and not step.is_removal for step in result.steps)
+    assert all(line.hosts == ("h1",) and not line.is_removal for line in result.lines)
 
 
 @pytest.mark.parametrize(
@@ -107,15 +108,15 @@ def test_an_unfinished_change_has_steps_only_if_it_has_expired(is_expired, actio
 
 def test_dropping_a_secret_needs_confirmation():
     facts = replace(FACTS, config=f'token = {{ secret = "ring:{GROUP}/token" }}')
-    assert [step.is_removal for step in plan(facts=facts).steps] == [True]
+    assert [line.is_removal for line in plan(facts=facts).lines] == [True]
 
 
 @pytest.mark.parametrize(
     ("standing", "is_manual"), [(Standing.MATCHES, False), (Standing.DRIFTED, True)]
 )
 def test_a_step_names_the_author_of_the_values_that_it_overwrites(standing, is_manual):
-    (step,) = plan(config="port = 2", facts=replace(FACTS, author="ann", standing=standing)).steps
-    assert (step.undoes, step.undoes_manual_change) == ("ann", is_manual)
+    (line,) = plan(config="port = 2", facts=replace(FACTS, author="ann", standing=standing)).lines
+    assert (line.undoes, line.undoes_manual_change) == ("ann", is_manual)
 
 
 def test_a_freeze_is_mentioned_only_for_a_group_that_changes():

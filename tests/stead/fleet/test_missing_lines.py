@@ -7,10 +7,11 @@ from contextlib import nullcontext
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.inherited_addresses import is_address
-from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.ring import RingState
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.features.fleet.core.comparison import Standing
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -31,12 +32,11 @@ EACH_HOST = 'jobs = "each-host"\n'
 
 
 def declare(file):
-    return build_declaration(file, RingState.build_empty(""), HostSetup())
+    return declare_as_written(file, RingState.build_empty(""), HostSetup())
 
 
 def complete(file, state, **options):
-    declaration = build_declaration(file, state, HostSetup())
-    return complete_or_refuse(file, declaration, state, {}, **options)
+    return complete_or_refuse(file, state, {}, **options)
 
 
 def list_missing_lines(file, state):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.plan_text import describe_changes
-from stead.fleet.steps import Step
 from steadlib.errors import FormatError
 from supervisor.model.messages.config_view import KeyChange
 from tests.support.sim.fleet import fleet_files
@@ -51,7 +51,9 @@ port = 8081
     ],
 )
 def test_each_changed_key_has_one_line(changes, lines):
-    step = Step("configure", "web.default", "", changes=tuple(KeyChange(*row) for row in changes))
+    step = PlanLine(
+        "configure", "web.default", "", changes=tuple(KeyChange(*row) for row in changes)
+    )
     assert list(describe_changes(step)) == lines
 
 

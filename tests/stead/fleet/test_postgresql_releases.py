@@ -8,14 +8,16 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.database_data import UNRECORDED_COLLATION
+from stead.fleet.completed_fleet import FleetWithBackups
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import make_unbuilt_ident, parse_fleet_file
 from stead.fleet.implied.standbys import ONE_STANDBY, SETTING, SYNCHRONOUS_KEY
 from stead.fleet.packages import building
 from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import read_sources
-from stead.fleet.placement import HostSetup, build_declaration
+from stead.fleet.placement import HostSetup
 from stead.fleet.records import Records
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.features.fleet.core.declaration import Build
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -57,7 +59,7 @@ def build_state(file, needs, *, builds=None, stored=""):
     """Return a ring that runs a release which another version of the plan has built."""
     written = with_release(file, needs.release)
     declaration = replace(
-        build_declaration(written, RingState.build_empty(""), HostSetup()),
+        declare_as_written(written, RingState.build_empty(""), HostSetup()),
         needs=dict.fromkeys(file.plans, needs),
         builds=(record_build(file, needs),) if builds is None else builds,
     )
@@ -88,7 +90,15 @@ def find_releases(file, state, collations=None, options=None, *, is_dry_run=True
     options = options or BuildOptions()
     with ExitStack() as cleanup:
         site = MagicMock(cleanup=cleanup)
-        return ReleaseFinder(file, ring, state, site, systems, options, is_dry_run=is_dry_run).run()
+        return ReleaseFinder(
+            FleetWithBackups.start_from(file),
+            ring,
+            state,
+            site,
+            systems,
+            options,
+            is_dry_run=is_dry_run,
+        ).run()
 
 
 def promote(file, needs):
@@ -116,13 +126,13 @@ def holds(monkeypatch):
 def test_only_an_old_release_with_standbys_is_rebuilt(needs, hosts, is_rebuilt):
     file = build_file(hosts=hosts)
     releases = find_releases(file, build_state(file, needs))
-    assert [step.action for step in releases.steps] == (["build"] if is_rebuilt else [])
+    assert [line.action for line in releases.lines] == (["build"] if is_rebuilt else [])
     assert (str(releases.idents["db"]) != needs.release) == is_rebuilt
 
 
 def test_the_rebuild_does_not_block_the_apply_that_upgrades_the_hosts():
     file = build_file()
-    assert not find_releases(file, build_state(file, OLD), collations={}).steps
+    assert not find_releases(file, build_state(file, OLD), collations={}).lines
 
 
 def test_a_single_server_with_the_same_plan_does_not_prevent_the_rebuild():
@@ -137,7 +147,7 @@ def test_a_rebuild_does_not_repeat(holds, needs):
     first = find_releases(file, build_state(file, OLD), is_dry_run=False)
     state = build_state(file, needs, builds=first.records.builds)
     second = find_releases(file, state, is_dry_run=False)
-    assert (len(holds), second.steps, str(second.idents["db"])) == (1, (), NEW.release)
+    assert (len(holds), second.lines, str(second.idents["db"])) == (1, (), NEW.release)
 
 
 @pytest.mark.parametrize(
@@ -187,7 +197,7 @@ def test_a_build_that_cannot_keep_the_collation_is_refused(
 def test_the_classic_plan_replaces_its_own_release():
     file = build_file(plan="postgresql")
     releases = find_releases(file, build_state(file, VERSION_15), {VERSION_15.release: ""})
-    assert [step.action for step in releases.steps] == ["build"]
+    assert [line.action for line in releases.lines] == ["build"]
 
 
 @pytest.mark.usefixtures("holds")
@@ -214,14 +224,13 @@ def test_a_promotion_does_not_keep_a_group_asynchronous():
     with pytest.raises(ConflictError):
         find_releases(file, build_state(file, OLD), options=promote(file, OLD))
     synchronous = build_state(file, OLD, stored=FORMER_SETTING)
-    assert not find_releases(file, synchronous, options=promote(file, OLD)).steps
+    assert not find_releases(file, synchronous, options=promote(file, OLD)).lines
 
 
 def imply_setting(file, state, release, needs, **options):
     file = with_release(file, release)
-    declaration = build_declaration(file, state, HostSetup())
     needs = {"db": needs} if needs else {}
-    completed = complete_or_refuse(file, declaration, state, needs, **options)
+    completed = complete_or_refuse(file, state, needs, **options)
     return completed.implied_values.get(GROUP, {}).get(SYNCHRONOUS_KEY)
 
 

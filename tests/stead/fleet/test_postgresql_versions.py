@@ -3,6 +3,8 @@
 import pytest
 
 from stead.fleet import placement
+from stead.fleet.completed_fleet import FleetWithBackups
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.postgresql_versions import choose_plans, plan_upgrades
 from steadlib.errors import ConflictError
@@ -17,11 +19,11 @@ def build_inputs(plan, running="", *, serving=("h1",), **tables):
     release = f"shop/postgresql/{running}/20270101000000"
     facts = GroupFacts(members=["h1"], serving=list(serving), release=release)
     state = build_ring_state(Declaration(), {"db.default": facts} if running else {})
-    return choose_plans(parse_fleet_file(document, "-"), state), state
+    return choose_plans(FleetWithBackups.start_from(parse_fleet_file(document, "-")), state), state
 
 
 def list_upgrades(fleet, state):
-    declaration = placement.build_declaration(fleet, state, placement.HostSetup())
+    declaration = declare_as_written(fleet, state, placement.HostSetup())
     return list(plan_upgrades(fleet, declaration, state)), declaration.data.get("db")
 
 

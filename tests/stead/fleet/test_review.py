@@ -6,12 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from stead.fleet import fleet_file
-from stead.fleet.apply import choose_versions
+from stead.fleet.completed_fleet import FleetWithBackups
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import parse_fleet_file, read_document
-from stead.fleet.placement import HostSetup, build_declaration
+from stead.fleet.placement import HostSetup
 from stead.fleet.plan_source import list_shipped_plans
+from stead.fleet.planning import choose_versions
 from stead.fleet.review import review_file
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from steadlib.errors import ConfigError, LimitError, PlanError, SteadError
 from supervisor.features.fleet.core.comparison import is_same_config
 from supervisor.features.fleet.core.needs import PackageNeeds
@@ -118,16 +120,15 @@ def test_closed_ports_need_a_line(parse):
 def test_a_running_service_needs_the_line_only_if_it_loses_its_clients(earlier, is_refused):
     needs = {"web": PackageNeeds(release="t/web/1/20260101000000", has_exports=True)}
     before, file = build_file({"isolate": True, "publish": earlier}), build_file({"isolate": True})
-    declared = build_declaration(before, RingState.build_empty(""), HostSetup())
+    declared = declare_as_written(before, RingState.build_empty(""), HostSetup())
     state = build_ring_state(replace(declared, needs=needs), {})
-    declaration = build_declaration(file, state, HostSetup())
 
-    complete_or_refuse(file, declaration, state, needs, is_rollback=True)
+    complete_or_refuse(file, state, needs, is_rollback=True)
     if is_refused:
         with raises_error("missing_lines"):
-            complete_or_refuse(file, declaration, state, needs)
+            complete_or_refuse(file, state, needs)
     else:
-        complete_or_refuse(file, declaration, state, needs)
+        complete_or_refuse(file, state, needs)
 
 
 def test_one_refusal_has_all_mistakes(parse):
@@ -148,9 +149,8 @@ def test_a_rollback_is_not_reviewed_for_names(parse):
 @pytest.mark.parametrize(("present", "expected"), [({"job": ["h1"]}, {"job": ("h1",)}), ({}, {})])
 def test_a_rollback_to_a_former_host_leaves_the_process_where_it_runs(present, expected):
     before, file = build_file({"run_on": present}), build_file({"run_on": {"job": ["h0"]}})
-    state = build_ring_state(build_declaration(before, RingState.build_empty(""), HostSetup()), {})
-    declaration = build_declaration(file, state, HostSetup())
-    completed = complete_or_refuse(file, declaration, state, {}, is_rollback=True)
+    state = build_ring_state(declare_as_written(before, RingState.build_empty(""), HostSetup()), {})
+    completed = complete_or_refuse(file, state, {}, is_rollback=True)
     assert completed.services["web"].spec.placement == expected
 
 
@@ -158,8 +158,9 @@ def test_a_rollback_to_a_former_host_leaves_the_process_where_it_runs(present, e
 def test_the_key_of_a_host_becomes_its_member_id(name):
     file = build_file({"run_on": {"job": [name]}}, hosts={"me@a.example": ["web"]})
     state, member_id = RingState.build_empty(""), "a" * 32
-    declaration = build_declaration(file, state, HostSetup(member_ids={"me@a.example": member_id}))
-    completed = complete_or_refuse(file, declaration, state, {})
+    completed = complete_or_refuse(
+        file, state, {}, HostSetup(member_ids={"me@a.example": member_id})
+    )
     assert completed.services["web"].spec.placement == {"job": (member_id,)}
 
 
@@ -183,7 +184,10 @@ def test_the_example_passes(environment):
 def test_a_new_postgresql_gets_the_version_that_its_client_declares(parse):
     server = '[service.pg]\nplan = "postgresql"\nroles = ["db"]\n'
     file = parse(HOSTS + server + SHOP + 'binds = ["postgresql:pg.default"]')
-    assert choose_versions(file, EMPTY).plans["pg"].text == "postgresql@17"
+    assert (
+        choose_versions(FleetWithBackups.start_from(file), EMPTY).plans["pg"].text
+        == "postgresql@17"
+    )
 
 
 def test_a_table_or_a_host_list_past_its_limit_is_refused():

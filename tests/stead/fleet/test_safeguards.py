@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stead.fleet.apply import publish
+from stead.fleet.verdicts import stage_configs
 from supervisor.model.secrets import sealed
 from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import list_readers, run, set_password
@@ -51,11 +51,11 @@ def test_a_move_to_an_unreachable_host_can_be_reverted(fleet, password):
 
 def test_a_move_that_is_not_published_removes_no_reader(fleet, password, monkeypatch):
     def run_late(*arguments):
-        monkeypatch.setattr("stead.fleet.apply.publish", publish)
+        monkeypatch.setattr("stead.fleet.executor.stage_configs", stage_configs)
         apply(fleet, FILE + "[role.other]")
-        return publish(*arguments)
+        return stage_configs(*arguments)
 
-    monkeypatch.setattr("stead.fleet.apply.publish", run_late)
+    monkeypatch.setattr("stead.fleet.executor.stage_configs", run_late)
     apply(fleet, MOVED, "--yes", code=6)
     assert "h1" in list_readers(fleet.hosts[0])
 

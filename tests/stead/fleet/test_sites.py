@@ -6,10 +6,10 @@ from unittest.mock import patch
 
 import pytest
 
-from stead.fleet.implied.complete import Completion
 from supervisor.base import clock
 from supervisor.features.fleet.verdict import listeners, site_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
+from tests.support.fleet_planning import imply_nothing
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import add_host, apply, plan, read_stored_config, refuse
@@ -86,7 +86,7 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    with patch("stead.fleet.apply.complete_file", lambda fleet, *_, **__: Completion(fleet=fleet)):
+    with patch("stead.fleet.planning.complete_file", imply_nothing):
         apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")

@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 from msgspec.structs import replace
 
-from stead.fleet.packages.site import Site
 from stead.fleet.placement import HostSetup
+from stead.fleet.target import Target
 from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.fleet_view import read_view
 from supervisor.features.fleet.verdict import listeners, status
@@ -291,7 +291,7 @@ def test_a_stack_is_finished_before_a_missing_verdict_is_reported(
     """Its last steps remove what the former services need, so only a failure holds them back."""
     respond_like_the_last_release(fleet, monkeypatch)
     finish = Mock()
-    monkeypatch.setattr("stead.fleet.apply.Site", partial(Site, finish=finish))
+    monkeypatch.setattr("stead.fleet.apply.Target", partial(Target, stack=Mock(finish=finish)))
     fleet.sites.statuses["web.default"] = response
 
     assert "sup upgrade" in apply(fleet, FILE, code=7).stderr

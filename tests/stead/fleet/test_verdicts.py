@@ -4,8 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.fleet.checks import find_invalid_groups
 from stead.fleet.refusals import refuse_all
-from stead.fleet.verdicts import BATCH_BYTES, find_invalid_groups, split_by_size
+from stead.fleet.verdicts import BATCH_BYTES, split_by_size
 from supervisor.features.fleet.planning_messages import GroupDraft, GroupVerdict
 from tests.support.explanations import raises_explained
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from stead.fleet.ring import RingState
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts

@@ -10,8 +10,8 @@ import pytest
 from stead.aws.deployment import hosts
 from stead.aws.deployment.apply import StackApply, apply_on_aws
 from stead.aws.deployment.instances import PLUGIN
-from stead.fleet.apply import ApplyOptions
-from stead.fleet.ring import RingState
+from stead.fleet.apply_options import ApplyOptions
+from stead.fleet.ring_state import RingState
 from steadlib.errors import (
     UnavailableError,
 )
@@ -46,7 +46,7 @@ def ring_step(account, monkeypatch, tmp_path):
     def apply_to_ring(self, *_):
         step.balancer_url = self._find_balancer_url()
         step()
-        self._finish()
+        self.finish()
         return 0
 
     monkeypatch.setattr(StackApply, "_apply_to_ring", apply_to_ring)

@@ -192,9 +192,9 @@ def test_data_needs_a_volume_a_replica_or_a_backup(edits, is_refused):
     fleet = imply_from_stack(fleet, build_settings(fleet, ()), "s3://bucket")
     if is_refused:
         with pytest.raises(ConflictError):
-            refuse_unprotected_data(fleet, None)
+            refuse_unprotected_data(fleet, None, needs={})
     else:
-        refuse_unprotected_data(fleet, None)
+        refuse_unprotected_data(fleet, None, needs={})
 
 
 def test_the_cost_is_the_sum_of_the_list_prices():

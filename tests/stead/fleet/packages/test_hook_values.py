@@ -6,6 +6,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from builder.steps.assemble import write_files
+from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.fleet_file import parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions, ReleaseFinder
 from steadlib.errors import BuildError
@@ -48,7 +49,15 @@ def test_a_dry_run_refuses_an_altered_value(
     state, site = MagicMock(), MagicMock(depot_url="")
     state.fleet.declaration = Declaration()
     options = BuildOptions(accepted=accepted)
-    finder = ReleaseFinder(fleet, MagicMock(), state, site, {"api": {}}, options, is_dry_run=True)
+    finder = ReleaseFinder(
+        FleetWithBackups.start_from(fleet),
+        MagicMock(),
+        state,
+        site,
+        {"api": {}},
+        options,
+        is_dry_run=True,
+    )
     if is_refused:
         with pytest.raises(BuildError) as refusal:
             finder.run()

@@ -5,6 +5,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.keys.format import generate_signing_pair
+from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.packages import building, hook_values, sources
 from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
@@ -40,7 +41,13 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     state = MagicMock()
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
-        fleet, MagicMock(), state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=False
+        FleetWithBackups.start_from(fleet),
+        MagicMock(),
+        state,
+        MagicMock(),
+        {"api": {}},
+        BuildOptions(),
+        is_dry_run=False,
     )
     builds = finder.run().records.builds
     assert {build.sources for build in builds} == {readings[index].key for index in recorded}
@@ -59,7 +66,15 @@ def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch,
     ring.send.return_value = []  # The depot has the ident.
     promotion = Promotion("staging", Records(builds=(staged,)), MagicMock(), [FIRST])
     options = BuildOptions(promotion=promotion)
-    finder = ReleaseFinder(fleet, ring, state, MagicMock(), {"api": {}}, options, is_dry_run=True)
+    finder = ReleaseFinder(
+        FleetWithBackups.start_from(fleet),
+        ring,
+        state,
+        MagicMock(),
+        {"api": {}},
+        options,
+        is_dry_run=True,
+    )
     if is_same_build:
         assert str(finder.run().idents["api"]) == FIRST
     else:
@@ -81,7 +96,13 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
     )
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
-        fleet, MagicMock(), state, site, {"api": {}}, BuildOptions(), is_dry_run=False
+        FleetWithBackups.start_from(fleet),
+        MagicMock(),
+        state,
+        site,
+        {"api": {}},
+        BuildOptions(),
+        is_dry_run=False,
     )
     finder._keys[name] = DeployerKey(other, "bob")
     with pytest.raises(ConflictError):
@@ -100,9 +121,15 @@ def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatc
     state.get_group.return_value.good_release = FIRST
     ring.send = lambda request: request.releases  # The depot lacks all of them.
     finder = ReleaseFinder(
-        fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
+        FleetWithBackups.start_from(fleet),
+        ring,
+        state,
+        MagicMock(),
+        {"api": {}},
+        BuildOptions(),
+        is_dry_run=True,
     )
-    assert {step.subject for step in finder.run().steps} == {FIRST, SECOND}
+    assert {line.subject for line in finder.run().lines} == {FIRST, SECOND}
 
 
 def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, **fields):
@@ -125,9 +152,15 @@ def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, 
     ring.send.return_value = []  # The depot has the release.
     fleet.origin = "shop"
     finder = ReleaseFinder(
-        fleet, ring, state, MagicMock(), {"api": {}}, BuildOptions(), is_dry_run=True
+        FleetWithBackups.start_from(fleet),
+        ring,
+        state,
+        MagicMock(),
+        {"api": {}},
+        BuildOptions(),
+        is_dry_run=True,
     )
-    return [step.action for step in finder.run().steps]
+    return [line.action for line in finder.run().lines]
 
 
 @pytest.mark.parametrize(("built_with", "actions"), [("old", ["build"]), ("new", [])])

@@ -6,9 +6,11 @@ import tomllib
 import pytest
 from msgspec.structs import replace
 
+from stead.fleet.completed_fleet import CompletedFleet
+from stead.fleet.declaring import declare_as_written
 from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.placement import HostSetup, build_declaration
-from stead.fleet.ring import RingState
+from stead.fleet.placement import HostSetup
+from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.actions import CopiedValue
 from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.plan import plan_secrets
@@ -56,9 +58,13 @@ def build_inputs(text, secrets=None, *, before="", down="", sockets="a", config=
         published = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=[])
         state = RingState(published, facts, members)
         fleet = parse_fleet_file(tomllib.loads(source), "-")
-        declaration = build_declaration(fleet, state, HostSetup())
+        declaration = declare_as_written(fleet, state, HostSetup())
     return Inputs(
-        fleet=fleet, declaration=declaration, state=state, sockets=frozenset(sockets), **options
+        fleet=CompletedFleet.start_from(fleet),
+        declaration=declaration,
+        state=state,
+        sockets=frozenset(sockets),
+        **options,
     )
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from stead.clones import run_git
 from stead.fleet.fleet_file import parse_fleet_file
+from stead.fleet.plan_prompt import confirm
 from stead.fleet.ssh import earlier_hosts
 from stead.fleet.ssh.rules import HostSurvey
-from stead.fleet.steps import confirm
 from steadlib.errors import ConflictError
 from tests.support.errors import raises_error
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stead.fleet.ssh.removal_rules import list_leaving_hosts
+from stead.fleet.leaving_hosts import list_leaving_hosts
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetService
 from supervisor.features.fleet.planning_messages import GroupFacts

@@ -26,12 +26,12 @@ from supervisor.features.fleet.verdict.core.problems import is_failure, is_unmet
 PROBLEMS_MAX: Final = 3
 
 
-def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
+def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
     """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
     certificate_error = _await_certificates(ring, fleet)
     status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
     # Such a host does not wait, so its failures may be passing. If it has none, the remaining steps
-    # run before `confirm_visits` reports the missing verdict.
+    # run before `check_visits` reports the missing verdict.
     if lacks_verdict(status) and _list_unmet(status):
         raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
     if certificate_error and any(map(is_failure, status.problems)):
@@ -48,8 +48,8 @@ def confirm_fleet(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) ->
     return status
 
 
-def confirm_visits(status: FleetStatus, revision: int) -> None:
-    """Raise an error, as `confirm_fleet` does, unless this machine reaches the fleet."""
+def check_visits(status: FleetStatus, revision: int) -> None:
+    """Raise an error, as `check_requirements` does, unless this machine reaches the fleet."""
     if unmet := _list_unmet(add_visits(status)):
         raise _build_error(unmet, revision)
 

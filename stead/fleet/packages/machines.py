@@ -1,17 +1,17 @@
 """The machines that build a fleet's packages, store them in a depot, and hold copies of them.
 
-Together, they are the fleet's *site*. A build runs on the file's `builder`, or else on this machine
-if it can build for the target, or else on one of the fleet's SSH hosts. Hosts keep the archives
-that they have installed, from which a depot that has lost a release is filled again.
+A build runs on the file's `builder`, or else on this machine if it can build for the target, or
+else on one of the fleet's SSH hosts. Hosts keep the archives that they have installed, from which a
+depot that has lost a release is filled again.
 
 An `Agent` is a process that works for the command, here or over SSH. A *target* is a platform such
-as `x86_64-linux`. This "site" is unrelated to a service with domains, which is also called one.
+as `x86_64-linux`.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from typing import NamedTuple, Protocol
 
@@ -19,14 +19,11 @@ from msgspec import Struct, field
 
 from depot.address import parse_server
 from stead.fleet.fleet_file import FleetFile
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
 from stead.hosts.connection import Agent
 from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from stead.hosts.ssh import Ssh
 from steadlib.errors import UsageError
-from supervisor.features.fleet.core.declaration import Declaration
 
 
 class Archives(NamedTuple):
@@ -58,22 +55,7 @@ class HostAccess(Protocol):
     def log_in_to_any(self, preferred: Sequence[str]) -> Ssh: ...
 
 
-class HostSteps(Protocol):
-    """Steps that need logins to the fleet's SSH hosts, such as those of the private network.
-
-    `prepare` and `finish` carry out the last plan.
-    """
-
-    def plan(self, declaration: Declaration, state: RingState) -> list[Step]: ...
-
-    def prepare(self) -> None:
-        """Do what must precede the revision."""
-
-    def finish(self) -> None:
-        """Do what must wait until the hosts follow the revision."""
-
-
-class Site(Struct, kw_only=True):
+class BuildMachines(Struct, kw_only=True):
     """The machines of one fleet. `build_environ` has the variables of a build on this machine."""
 
     fleet: FleetFile
@@ -81,9 +63,7 @@ class Site(Struct, kw_only=True):
     assume_yes: bool = False
     own_depot: OwnDepot | None = None
     hosts: HostAccess | None = None
-    host_steps: Sequence[HostSteps] = ()
     build_environ: Mapping[str, str] = {}
-    finish: Callable[[], None] | None = None  # The last step, once the services follow the file.
     builders: dict[str, Agent] = field(default_factory=dict)  # By target.
 
     @property

@@ -9,8 +9,8 @@
 
 from __future__ import annotations
 
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.state import Convergence, FleetHost
 from supervisor.model.private_network import NETWORK_GROUP
@@ -40,6 +40,6 @@ def _list_managed_services(host: FleetHost) -> set[str]:
     return {name for name, item in host.services.items() if item.state is not Convergence.MANUAL}
 
 
-def describe_removal(host: FleetHost) -> Step:
+def describe_removal(host: FleetHost) -> PlanLine:
     reason = "it has left the file, so it is stopped, and loses the ring key and its secrets"
-    return Step("expel", f"host {host.label}", reason, is_removal=True)
+    return PlanLine("expel", f"host {host.label}", reason, is_removal=True)

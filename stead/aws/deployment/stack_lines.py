@@ -1,4 +1,4 @@
-"""Describe the changes of a fleet's stacks and instances as the steps of a plan."""
+"""Describe the changes of a fleet's stacks and instances as the lines of a plan."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stead.aws.template.changes import Effect, ResourceChange
 from stead.aws.template.elements import Template
 from stead.aws.template.settings import StackSettings
 from stead.fleet.cloud import Instance
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
 from steadlib.listing import summarize_names
 
 DESTRUCTIVE_ACTIONS: Final = {
@@ -17,7 +17,7 @@ DESTRUCTIVE_ACTIONS: Final = {
     Effect.PERHAPS_REPLACED: "replace",
     Effect.REMOVED: "delete",
 }
-# Other steps say what a change of these means for the instances.
+# Other lines say what a change of these means for the instances.
 HOST_KINDS: Final = ("LaunchTemplate", "AutoScalingGroup")
 ROLE_DELETION: Final = "its instances are terminated, and their disks are deleted"
 
@@ -26,13 +26,13 @@ def list_destructive(changes: Iterable[ResourceChange]) -> set[str]:
     return {change.name for change in changes if change.effect in DESTRUCTIVE_ACTIONS}
 
 
-def describe_creation(name: str, template: Template, place: str) -> Step:
+def describe_creation(name: str, template: Template, place: str) -> PlanLine:
     kinds = [item["Type"].rpartition("::")[2] for item in template["Resources"].values()]
     counts = ", ".join(f"{kinds.count(kind)} {kind}" for kind in sorted(set(kinds)))
-    return Step("add", f"stack {name}", f"in {place}, with {counts}", is_grant=True)
+    return PlanLine("add", f"stack {name}", f"in {place}, with {counts}", is_grant=True)
 
 
-def describe_changes(name: str, changes: Sequence[ResourceChange]) -> Iterator[Step]:
+def describe_changes(name: str, changes: Sequence[ResourceChange]) -> Iterator[PlanLine]:
     for change in changes:
         if change.effect is Effect.CHANGED and change.properties == ("Metadata",):
             continue  # This only records the settings.
@@ -43,7 +43,7 @@ def describe_changes(name: str, changes: Sequence[ResourceChange]) -> Iterator[S
             details.append(ROLE_DELETION)
         elif kind not in HOST_KINDS or change.effect in DESTRUCTIVE_ACTIONS:
             details.append(change.interruption)
-        yield Step(
+        yield PlanLine(
             "add" if change.effect is Effect.ADDED else action,
             f"{kind} {change.name}",
             "; ".join(filter(None, details)),
@@ -51,24 +51,26 @@ def describe_changes(name: str, changes: Sequence[ResourceChange]) -> Iterator[S
         )
 
 
-def describe_sizes(old: StackSettings | None, new: StackSettings) -> Iterator[Step]:
-    """Yield a step for each role whose number of hosts changes."""
+def describe_sizes(old: StackSettings | None, new: StackSettings) -> Iterator[PlanLine]:
+    """Yield a line for each role whose number of hosts changes."""
     counts = {role.name: role.present_hosts for role in old.roles} if old else {}
     for role in new.roles:
         before, subject = counts.get(role.name, 0), f"instances of {role.name}"
         if role.hosts > before:
-            yield Step("start", subject, f"from {before} to {role.hosts}")
+            yield PlanLine("start", subject, f"from {before} to {role.hosts}")
         elif role.hosts < before:
             effect = "their volumes are kept" if role.volume_gib else "their disks are deleted"
             reason = f"from {before} to {role.hosts}; {effect}"
-            yield Step("terminate", subject, reason, is_removal=True)
+            yield PlanLine("terminate", subject, reason, is_removal=True)
 
 
 def describe_temporary_links(
     old: StackSettings, first: StackSettings, new: StackSettings
-) -> Iterator[Step]:
+) -> Iterator[PlanLine]:
     for client, server in sorted(set(first.links).difference(old.links, new.links)):
-        yield Step("change", f"security group of {server}", f"admit {client} while services move")
+        yield PlanLine(
+            "change", f"security group of {server}", f"admit {client} while services move"
+        )
 
 
 def list_outdated(
@@ -88,7 +90,9 @@ def list_outdated(
     return {role: instance_ids for role, instance_ids in outdated.items() if instance_ids}
 
 
-def describe_replacement(settings: StackSettings, name: str, instance_ids: Sequence[str]) -> Step:
+def describe_replacement(
+    settings: StackSettings, name: str, instance_ids: Sequence[str]
+) -> PlanLine:
     role = next(role for role in settings.roles if role.name == name)
     order = "each one after its successor is healthy"
     if role.volume_gib:
@@ -96,4 +100,4 @@ def describe_replacement(settings: StackSettings, name: str, instance_ids: Seque
     if role.volume_gib and role.hosts == 1:
         order = "its services are down until the successor has the volume"
     reason = f"{summarize_names(instance_ids)} started with other settings; {order}"
-    return Step("replace", f"instances of {name}", reason, is_removal=True)
+    return PlanLine("replace", f"instances of {name}", reason, is_removal=True)

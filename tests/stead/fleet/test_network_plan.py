@@ -5,8 +5,8 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from hart.toml import dumps
-from stead.fleet.ssh import network_plan
-from stead.fleet.ssh.network_plan import NetworkPlan, choose_first_movers, list_steps, plan_network
+from stead.fleet import network_plan
+from stead.fleet.network_plan import NetworkPlan, choose_first_movers, list_lines, plan_network
 from stead.hosts import network_rules
 from stead.project.configuration.project_file import NAME_PATTERN
 from steadlib.errors import FormatError
@@ -49,7 +49,7 @@ def test_no_project_can_have_the_name_of_the_network():
     ],
 )
 def test_a_network_that_matches_the_file_has_no_steps(declaration, state):
-    assert not list(list_steps(plan_network(declaration, state, BOTH, ()), state))
+    assert not list(list_lines(plan_network(declaration, state, BOTH, ()), state))
 
 
 def test_a_new_network_gets_all_usable_hosts_and_groups():
@@ -79,7 +79,7 @@ def test_turning_the_network_off_needs_confirmation_also_after_an_interruption(u
     state = build_ring(build_config(users))
     plan = plan_network(OFF, state, BOTH, ())
     assert (plan.is_turned_off, plan.leaving) == (True, {*BOTH})
-    assert [step.is_removal for step in list_steps(plan, state)] == [True]
+    assert [step.is_removal for step in list_lines(plan, state)] == [True]
 
 
 def test_a_tunnel_without_a_network_is_unloaded():

@@ -17,8 +17,8 @@ from typing import Final
 from msgspec import UNSET, Struct
 
 from hart.toml import loads
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from stead.hosts.tunnels import parse_config
 from steadlib.errors import FormatError
 from steadlib.listing import summarize_names
@@ -106,28 +106,30 @@ def plan_network(
     )
 
 
-def list_steps(plan: NetworkPlan, state: RingState) -> Iterator[Step]:
+def list_lines(plan: NetworkPlan, state: RingState) -> Iterator[PlanLine]:
     restarts = "the running services restart in turns with their new addresses"
     if plan.joining:
         reason = "traffic takes the tunnel once all links work"
         if any(plan.joining.intersection(state.get_group(name).members) for name in plan.groups):
             reason += f"; {restarts}"
-        yield Step("start", SUBJECT, reason, state.name_members(plan.joining))
+        yield PlanLine("start", SUBJECT, reason, state.name_members(plan.joining))
     if plan.broken:
         reason = "the tunnel does not run, or a link is down"
-        yield Step("repair", SUBJECT, reason, state.name_members(plan.broken))
+        yield PlanLine("repair", SUBJECT, reason, state.name_members(plan.broken))
     changes = [
         f"{verb} {summarize_names(sorted(groups))}"
         for verb, groups in (("add", plan.added_groups), ("remove", plan.removed_groups))
         if groups
     ]
     if changes:
-        yield Step("change", SUBJECT, f"its groups differ: {'; '.join(changes)}")
+        yield PlanLine("change", SUBJECT, f"its groups differ: {'; '.join(changes)}")
     if plan.is_turned_off:
         reason = f"the traffic between hosts will not be encrypted; {restarts}"
-        yield Step("stop", SUBJECT, reason, is_removal=True)
+        yield PlanLine("stop", SUBJECT, reason, is_removal=True)
     elif unused := plan.leaving | plan.idle:
-        yield Step("stop", SUBJECT, "the file does not need it there", state.name_members(unused))
+        yield PlanLine(
+            "stop", SUBJECT, "the file does not need it there", state.name_members(unused)
+        )
 
 
 def choose_first_movers(joining: Collection[str], groups: Iterable[Collection[str]]) -> set[str]:
