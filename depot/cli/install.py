@@ -231,7 +231,7 @@ def suggest_next_command(package: InstalledPackage, root: Root) -> str:
     Return an empty string if the package is not a service, or if the installation is part of
     another command that takes the next step itself.
     """
-    if not package.metadata.is_service or invocation.is_nested():
+    if not package.metadata.is_service or invocation.get_invocation().is_nested:
         return ""
     is_loaded = (root.sup / "specs" / f"{package.ident.name}.spec").exists()
     force_option = " --force" if is_loaded else ""

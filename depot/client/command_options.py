@@ -20,6 +20,7 @@ from hart.target import Target, host_target
 from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.declare import Seconds
 from steadlib.cli.duration import describe_duration
+from steadlib.cli.invocation import DepotAccess, get_invocation
 from steadlib.errors import SteadError
 
 if TYPE_CHECKING:
@@ -64,7 +65,6 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     """
     from depot.address import get_plaintext_token_warning
     from depot.client.api import Depot
-    from depot.client.default_depot import DefaultDepot, get_default_depot
 
     def warn_retry(error: SteadError, wait_s: float) -> None:
         warn(f"{error.describe()}; next attempt in {describe_duration(wait_s)}")
@@ -72,14 +72,15 @@ def create_depot_client(url: str | None, auth: str | None) -> Depot:
     token_variable = next(
         (name for name in ("STEAD_TOKEN", "HAB_AUTH_TOKEN") if os.environ.get(name)), "STEAD_TOKEN"
     )
-    url = option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL")
     # Any repository can contain a fleet file, so its depot never gets a variable's token.
-    default = None if url else get_default_depot()
-    default = default or DefaultDepot(url or DEFAULT_URL, option_or_env(None, token_variable))
+    access = None if url else get_invocation().depot
+    if access is None:
+        url = option_or_env(url, "STEAD_DEPOT_URL", "HAB_BLDR_URL") or DEFAULT_URL
+        access = DepotAccess(url, option_or_env(None, token_variable))
     depot = Depot(
-        default.url,
-        token=auth or default.token,
-        authority=default.authority,
+        access.url,
+        token=auth or access.token,
+        authority=access.authority,
         proxy=option_or_env(None, "STEAD_PROXY"),
         retrying=warn_retry,
         checks_version=True,

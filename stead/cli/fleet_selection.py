@@ -15,12 +15,15 @@ from stead.cli.project_commands import parse_project_command
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
 from stead.fleet.selector import Selector, has_project, repeat_in_hints
 from steadlib.cli.console import warn
+from steadlib.cli.invocation import Invocation
 from steadlib.errors import SteadError, UsageError
 
-Runner = Callable[[list[str]], int]
+Runner = Callable[[list[str], Invocation], int]
 
 
-def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) -> int:
+def run_for_fleet(
+    args: list[str], run_here: Runner, run_without_fleet: Callable[[list[str]], int]
+) -> int:
     """Run a command line, with one of the two functions, and return its exit code."""
     line = CommandLine.parse(args)
     if not line.path:
@@ -32,10 +35,11 @@ def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) 
     if line.path in EVERYDAY_COMMANDS and not prefers_project:
         line = line.to_fleet_command()
         plain_line = line.split_selector()[0]
+    invocation = Invocation(environment=option)
     if line.has_own_selector:
-        return run_here(line.to_args())
+        return run_here(line.to_args(), invocation)
     if line.options & {"-h", "--help"}:
-        return run_here(plain_line.to_args())
+        return run_here(plain_line.to_args(), invocation)
     has_local_supervisor = os.path.isdir(DEFAULT_SUPERVISOR_DIR)  # noqa: PTH112  must not raise
     if prefers_project:
         command = parse_project_command(
@@ -55,14 +59,14 @@ def run_for_fleet(args: list[str], run_here: Runner, run_without_fleet: Runner) 
     )
     if selector.is_explicit or scope:
         repeat_in_hints(selector, has_raw_output=line.path.startswith(RAW_OUTPUT_COMMANDS))
-    if option:  # Commands such as `aws template` read their fleet file themselves.
-        os.environ[ENVIRONMENT_VARIABLE] = option
     if not scope:
-        return run_here(plain_line.to_args())
-    return run_in_scope(plain_line, selector, scope, run_here)
+        return run_here(plain_line.to_args(), invocation)
+    return run_in_scope(plain_line, selector, scope, invocation, run_here)
 
 
-def run_in_scope(line: CommandLine, selector: Selector, scope: str, run_here: Runner) -> int:
+def run_in_scope(
+    line: CommandLine, selector: Selector, scope: str, invocation: Invocation, run_here: Runner
+) -> int:
     # Import lazily, because local commands do not need these modules.
     from stead.fleet.cli import routing
     from stead.fleet.destination import Destination, choose_destination, read_fleet
@@ -74,14 +78,15 @@ def run_in_scope(line: CommandLine, selector: Selector, scope: str, run_here: Ru
             raise
         if not error.data.get("is_host_file"):
             warn(f"ignoring {error}")
-        return run_here(line.to_args())
+        return run_here(line.to_args(), invocation)
     if scope == "depot":
-        with routing.connect_depot(fleet, is_explicit=selector.is_explicit):
-            return run_here(line.to_args())
+        with routing.connect_depot(fleet, is_explicit=selector.is_explicit) as depot:
+            return run_here(line.to_args(), invocation._replace(depot=depot))
     if choose_destination(fleet) is Destination.SUPERVISOR and not selector.is_explicit:
-        return run_here(line.to_args())
+        return run_here(line.to_args(), invocation)
     host, path, arguments = line
     with routing.connect_supervisors(
         fleet, path, arguments, host, is_per_host=scope == "host"
-    ) as on:
-        return run_here([*on, *line._replace(host="").to_args()])
+    ) as route:
+        args = [*route.global_options, *path.split(), *route.options, *arguments]
+        return run_here(args, invocation._replace(client=route.client))

@@ -20,6 +20,7 @@ from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE, FLEET_FILE
 from steadlib.cli.console import hint_rewriters, show_bug, show_error, write_stderr_line
+from steadlib.cli.invocation import Invocation
 from steadlib.collector import collect_less_often
 from steadlib.errors import EXIT_BUG, SteadError, UsageError
 from steadlib.files import translate_os_errors
@@ -118,10 +119,10 @@ def may_select_fleet(args: list[str]) -> bool:
 
 def run_without_fleet(args: list[str]) -> int:
     exit_code = run_for_project(args)
-    return run_here(args) if exit_code is None else exit_code
+    return run_here(args, Invocation()) if exit_code is None else exit_code
 
 
-def run_here(args: list[str]) -> int:
+def run_here(args: list[str], invocation: Invocation) -> int:
     if sys.platform != "linux":
         refuse_linux_command(args)
     if args[:2] == ["--on", "all"]:
@@ -131,9 +132,14 @@ def run_here(args: list[str]) -> int:
             command_name for command_name, entry in VERBS.items() if entry.get("scope") == "host"
         ]
         # The callback receives a host's member ID followed by the command line to run there.
-        return run_on_all(args[2:], lambda rest: run_here(["--on", *rest]), host_commands)
+        return run_on_all(
+            args[2:],
+            lambda rest: run_here(["--on", *rest], invocation),
+            host_commands,
+            invocation.client,
+        )
     try:
-        result = command_tree().main(args, prog_name="stead", standalone_mode=False)
+        result = command_tree().main(args, prog_name="stead", standalone_mode=False, obj=invocation)
     except OutputClosedError as error:
         raise BrokenPipeError from error
     except click.Abort:

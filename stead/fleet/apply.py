@@ -37,7 +37,7 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
     """Apply a file through a supervisor that already runs, and return the exit code."""
     with ExitStack() as cleanup:
         machines = BuildMachines(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
-        target = Target(ring=Ring(options.root), setup=HostSetup(), machines=machines)
+        target = Target(ring=Ring.choose(options.root), setup=HostSetup(), machines=machines)
         return apply_to_target(target, fleet, options)
 
 

@@ -5,13 +5,12 @@ These are the visits from outside, and the resources of the fleet's stack in a c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextvars import ContextVar
-from typing import Final
+from collections.abc import Sequence
+from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from steadlib.cli.invocation import get_relay
+from steadlib.cli.invocation import Client
 from supervisor.features.fleet.core.entrances import Entrances
 from supervisor.features.fleet.core.state import Problem, RequirementRow, RequirementState
 from supervisor.features.fleet.messages import FleetStatus
@@ -19,10 +18,6 @@ from supervisor.features.fleet.verdict.core.observations import ProblemKind
 from supervisor.features.fleet.verdict.core.problems import UPGRADE_ADVICE, is_unmet
 from supervisor.model.verdict import Level
 
-# A command that reaches a fleet through a cloud sets this to `CloudHosts.check_stack`.
-STACK_CHECK: Final = ContextVar[Callable[[], list[Problem] | None]](
-    "stack check", default=lambda: None
-)
 NO_VERDICT: Final = Problem(
     kind=ProblemKind.UNVERIFIED,
     level=Level.UNVERIFIED,
@@ -34,12 +29,20 @@ NO_VERDICT: Final = Problem(
 )
 
 
+@runtime_checkable
+class StackInspector(Protocol):
+    """A client that can also inspect the resources of a fleet in a cloud."""
+
+    def check_stack(self) -> list[Problem] | None:
+        """Return their problems, or None if Stead has created none."""
+
+
 def lacks_verdict(status: FleetStatus) -> bool:
     """Return whether the status is from Stead 0.5.0, which lists only the failures it knows."""
     return bool(status.groups) and not status.requirements
 
 
-def add_visits(status: FleetStatus) -> FleetStatus:
+def add_visits(status: FleetStatus, *, has_logins: bool) -> FleetStatus:
     if lacks_verdict(status):  # Such a host names no place to visit.
         return _extend(status, [NO_VERDICT], [])
     entrances = status.entrances
@@ -48,14 +51,15 @@ def add_visits(status: FleetStatus) -> FleetStatus:
     from stead.fleet.outside.visits import visit_balancer, visit_fleet  # This import is slow.
 
     verdicts = [visit_balancer(entrances.balancer_url)] if entrances.balancer_url else []
-    verdicts.append(visit_fleet(entrances, has_logins=get_relay() is not None))
+    verdicts.append(visit_fleet(entrances, has_logins=has_logins))
     for verdict in verdicts:
         status = _extend(status, verdict.list_problems(), verdict.list_rows())
     return status
 
 
-def add_stack_check(status: FleetStatus) -> FleetStatus:
-    if (problems := STACK_CHECK.get()()) is None:
+def add_stack_check(status: FleetStatus, client: Client) -> FleetStatus:
+    problems = client.check_stack() if isinstance(client, StackInspector) else None
+    if problems is None:
         return status
     state, evidence = RequirementState.MET, "its resources have the settings of the file"
     if problems:

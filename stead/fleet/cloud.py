@@ -1,15 +1,12 @@
 """What the commands of fleets need from the cloud that runs a file's roles.
 
-stead/aws/deployment/ provides it. Its modules are loaded by name, because they build on this
-package.
+stead/aws/deployment/ provides it, and cli/connecting.py passes it to the modules that use it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from importlib import import_module
-from typing import Any, Protocol
+from collections.abc import Collection, Mapping
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -46,10 +43,9 @@ class CloudHosts(Protocol):
     def log_in(self, instance_id: str) -> Ssh: ...
 
 
-def load(module: str) -> Any:
-    return import_module(f"stead.aws.deployment.{module}")
+class RingKeyCopy(Protocol):
+    """Store the ring key where new instances find it, in place of one of `known_keys`."""
 
-
-def open_instances(fleet: FleetFile) -> AbstractContextManager[CloudHosts]:
-    hosts: AbstractContextManager[CloudHosts] = load("instances").open_instances(fleet)
-    return hosts
+    def __call__(
+        self, fleet: FleetFile, key: str, *, known_keys: Collection[str], has_join_rules: bool
+    ) -> None: ...

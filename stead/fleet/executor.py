@@ -143,7 +143,7 @@ class Executor:
                 self.status = check_requirements(self._ring, step.fleet, self.revision, step.wait_s)
             case plan_steps.VisitFromOutside():
                 assert self.status is not None
-                check_visits(self.status, self.revision)
+                check_visits(self._ring, self.status, self.revision)
             case _:
                 assert_never(step)
 

@@ -48,9 +48,9 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
     return status
 
 
-def check_visits(status: FleetStatus, revision: int) -> None:
+def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
     """Raise an error, as `check_requirements` does, unless this machine reaches the fleet."""
-    if unmet := _list_unmet(add_visits(status)):
+    if unmet := _list_unmet(add_visits(status, has_logins=ring.client.has_logins)):
         raise _build_error(unmet, revision)
 
 

@@ -17,6 +17,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.limits import TRUST_MAX
 from supervisor.base.control.messages import Request
+from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.features.certificates.cli.authority import create_internal_authority
 from supervisor.features.certificates.cli.sealing import build_sealed_fields
 from supervisor.features.certificates.core.documents import (
@@ -68,13 +69,13 @@ def describe_authority(authority: str) -> str:
     return f"certificates are issued by {authority}"
 
 
-def build_authority_request(root: str | None, choice: ChooseAuthority) -> SetAuthority:
+def build_authority_request(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
     """Create the internal CA's key or an ACME account, encrypted for `choice.readers`."""
     group, readers = choice.group, ",".join(choice.readers)
     if choice.authority == INTERNAL_CA:
-        return create_internal_authority(root, group, readers, choice.renew)
+        return create_internal_authority(send, group, readers, choice.renew)
     account = build_sealed_fields(
-        root,
+        send,
         group,
         ACCOUNT_SECRET,
         # Hosts remember this random seed, and accept only replacement accounts that refer to it.

@@ -6,7 +6,7 @@ import getpass
 import os
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 import click
@@ -14,15 +14,15 @@ import click
 from hart.root import Root
 from steadlib.cli import console
 from steadlib.cli.declare import Seconds
-from steadlib.cli.invocation import get_remote_host
+from steadlib.cli.invocation import Client, get_invocation, get_remote_host
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
 from steadlib.version_check import require_supported_version
 from supervisor.base.control import client
 from supervisor.base.control.messages import Request
 from supervisor.base.control.names import normalize_group_name
-from supervisor.base.control.not_running import add_diagnosis, find_running_roots, suggest_roots
-from supervisor.base.control.signed import Sign, send_signed
+from supervisor.base.control.not_running import find_running_roots, suggest_roots
+from supervisor.cli.clients import SocketClient
 from supervisor.cli.rollout_progress import show_progress
 from supervisor.cli.sections import OTHER_SECTION, RequestSeconds, option
 from supervisor.model.messages.supervisor import GetSupervisorStatus
@@ -30,7 +30,6 @@ from supervisor.model.messages.supervisor import GetSupervisorStatus
 # Characters that are not allowed in a token name. Directory services have user names such as
 # CORP\ann.
 INVALID_NAME_CHARACTERS = re.compile(r"[^\w.@+-]+")
-_DELEGATES: list[Sign] = []
 
 
 def seconds_option[F: Callable[..., Any]](
@@ -126,70 +125,36 @@ def send[Reply](
         shown: Print progress messages.
         part: Receives each part of a streamed reply.
     """
-    if not shown:
-        return send_with_callbacks(root, request, client.ignore, diagnose=explain, on_part=part)
-    with show_progress(console.say) as say:
-        return send_with_callbacks(root, request, say, diagnose=explain, on_part=part)
+    return send_through(choose_client(root, explain=explain), request, shown=shown, part=part)
 
 
-def require_supported_supervisor(root: str | None) -> None:
-    """Raise ConflictError if the supervisor is too old, so that it may ignore a setting."""
-    require_supported_version("the supervisor", send(root, GetSupervisorStatus()).version)
-
-
-def delegate_signing(sign: Sign) -> None:
-    """Have another process sign this one's requests, because it has the operator's key."""
-    _DELEGATES[:] = [sign]
-
-
-def sign_locally(challenge: bytes, request: Mapping[str, object]) -> bytes:
-    """Sign a request for the supervisor's control socket."""
-    for delegate in _DELEGATES:
-        return delegate(challenge, request)
-    # Import lazily, because only a locked ring needs cryptography.
-    from supervisor.model.lock.grants import LOCAL_TARGET
-    from supervisor.ring.lock.client import sign_request
-
-    return sign_request(challenge, request, target=LOCAL_TARGET)
-
-
-def send_with_callbacks[Reply](
-    root: str | None,
+def send_through[Reply](
+    receiver: Client,
     request: Request[Reply],
-    say: client.ProgressCallback,
     *,
-    diagnose: bool,
-    on_part: client.PartCallback,
+    shown: bool = True,
+    part: client.PartCallback = client.ignore,
 ) -> Reply:
+    """Send a request with a client. The options are those of `send`."""
     fields = {
         "by": get_login_name(),
         **{key: value for key, value in to_plain(request).items() if value is not None},
     }
     if "group" in fields:
         fields["group"] = normalize_group_name(fields["group"])
-    path = choose_root(root).control_socket
-    if host := get_remote_host():
-        # Import lazily, because only `--on` needs TLS and HTTP.
-        from supervisor.ring.remote_commands.client import run_on_host
+    if not shown:
+        return request.read_reply(receiver.call(fields, client.ignore, part))
+    with show_progress(console.say) as say:
+        return request.read_reply(receiver.call(fields, say, part))
 
-        return request.read_reply(run_on_host(host, fields, path, os.environ, say, on_part))
-    try:
-        reply = send_signed(
-            fields, lambda signed: client.send_raw(path, signed, say, on_part), sign_locally
-        )
-        return request.read_reply(reply)
-    except UnavailableError as error:
-        is_connection_lost = error.data.get("lost")
-        if not diagnose or not is_connection_lost:
-            raise
-        stead_root = choose_root(root)
-        detailed_error = add_diagnosis(
-            error, stead_root, is_root_explicit=bool(root or os.environ.get("STEAD_ROOT"))
-        )
-        # A missing state directory means that no supervisor has ever run on this host.
-        if os.environ.get("STEAD_SUP_URL") and not stead_root.sup.is_dir():
-            detailed_error.next = (
-                "specify a host with stead --on HOST …; STEAD_SUP_URL applies only to commands "
-                "with --on"
-            )
-        raise detailed_error from None
+
+def choose_client(root: str | None, *, explain: bool = True) -> Client:
+    """Return the client for the running command's fleet or `--root`, and for its `--on`."""
+    receiver = get_invocation().client or SocketClient(root, explain=explain)
+    host = get_remote_host()
+    return receiver.on(host) if host else receiver
+
+
+def require_supported_supervisor(root: str | None) -> None:
+    """Raise ConflictError if the supervisor is too old, so that it may ignore a setting."""
+    require_supported_version("the supervisor", send(root, GetSupervisorStatus()).version)

@@ -146,7 +146,7 @@ def test_restart_on_all_hosts_reaches_the_leader_last(fleet, monkeypatch):
         return 0
 
     order = []
-    monkeypatch.setattr(all_hosts, "run_on_host", send)
+    monkeypatch.setattr("supervisor.ring.remote_commands.client.run_on_host", send)
     assert all_hosts.run_on_all(["svc", "restart", "t/web"], restart, ["svc restart"]) == 0
     assert order[2:] == [leader.internals.sys.member_id]
 

@@ -37,6 +37,7 @@ from stead.fleet.selector import Selector
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.cli.file_arguments import read_argument_text
+from steadlib.cli.invocation import get_invocation
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import TrustError, UsageError
 from steadlib.limits import HOST_FILE_MAX, KEY_TEXT_MAX
@@ -524,7 +525,8 @@ def build_fleet(
     source = host_file.name if host_file is not None else ""
     document = loads(file_text, thing=f"--file {source}", limit=HOST_FILE_MAX)
     if is_fleet_file(document):
-        environment = Selector.parse(os.environ.get(ENVIRONMENT_VARIABLE, "")).environment
+        selector = get_invocation().environment or os.environ.get(ENVIRONMENT_VARIABLE, "")
+        environment = Selector.parse(selector).environment
         file = parse_fleet_file(document, source, environment)
         _refuse_declared_options(file, fleet)
         fleet = add_roles(fleet, file)

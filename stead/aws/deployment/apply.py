@@ -53,7 +53,6 @@ from stead.fleet.ssh.operations import DepotAddress
 from stead.fleet.ssh.packages import SshDepot, SshHosts
 from stead.fleet.target import CloudStack, Target
 from steadlib.cli.console import say, show_outcome, warn
-from steadlib.cli.invocation import use_relay
 from steadlib.clouds.aws.errors import is_denied_by_aws
 from steadlib.errors import ConflictError, SteadError, UsageError
 from steadlib.listing import summarize_names
@@ -88,8 +87,7 @@ def apply_through(
         hosts=SshHosts(connections),
     )
     target = Target(ring=SshRing(setup, connections), setup=setup, machines=machines, stack=stack)
-    with use_relay(fleet.source, connections.relay):
-        return apply_to_target(target, fleet, options)
+    return apply_to_target(target, fleet, options)
 
 
 class StackApply:

@@ -269,7 +269,7 @@ def export(
     from stead.fleet.export import export_fleet
     from stead.fleet.ring import Ring
 
-    document = export_fleet(Ring(root))
+    document = export_fleet(Ring.choose(root))
     if output is not None:
         write_atomic(Path(output), dumps(document).encode(), mode=0o600)
         say(f"wrote {output}")

@@ -11,7 +11,6 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from stead.fleet import cloud
 from stead.fleet.apply import apply_fleet
 from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.destination import Destination, can_log_in, choose_destination, read_fleet
@@ -22,22 +21,23 @@ from stead.fleet.selector import Selector
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import SteadError, UsageError
 from supervisor.features.fleet.messages import CheckFleetStatus, GetFleet
+lazy from stead.aws.deployment.apply import apply_on_aws
+lazy from stead.fleet.cli.connecting import choose_key_copy, connect_to_fleet
+lazy from stead.fleet.local.apply import apply_locally
+lazy from stead.fleet.ssh.apply import apply_over_ssh
+lazy from stead.fleet.ssh.packages import SshHosts
 
 
 def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
     """Apply a file, and return the exit code. `--root` and `--on` choose the supervisor."""
     names_supervisor = options.root or get_remote_host()
     destination = Destination.SUPERVISOR if names_supervisor else choose_destination(fleet)
-    match destination:  # Each destination has its own modules, which are slow to import.
+    match destination:
         case Destination.SSH_HOSTS:
-            from stead.fleet.ssh.apply import apply_over_ssh
-
-            return apply_over_ssh(fleet, options)
+            return apply_over_ssh(fleet, options, choose_key_copy(fleet))
         case Destination.AWS:
-            return int(cloud.load("apply").apply_on_aws(fleet, options))
+            return apply_on_aws(fleet, options)
         case Destination.THIS_MACHINE:
-            from stead.fleet.local.apply import apply_locally
-
             return apply_locally(fleet, options)
         case Destination.SUPERVISOR:
             return apply_fleet(fleet, options)
@@ -47,14 +47,11 @@ def apply_anywhere(fleet: FleetFile, options: ApplyOptions) -> int:
 
 def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
     """Apply a file with the releases that another environment has built from the same sources."""
-    from stead.fleet.ssh.connections import Connections
-    from stead.fleet.ssh.packages import SshHosts
-
     other = read_fleet(source)
     if not can_log_in(other) or other.name == fleet.name:
         cause = "is not another fleet with AWS roles, or with hosts that are listed as USER@HOST"
         raise UsageError(f"--from {source}", cause, next="name one, such as --from staging")
-    with Connections(other) as connections:
+    with connect_to_fleet(other) as connections:
         try:
             connections.choose_contact(connections.entries)
             contact = connections.open_contact()

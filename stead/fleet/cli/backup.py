@@ -141,7 +141,7 @@ def backup(
 
     Example:  stead backup --service db --test
     """
-    ring = Ring(root)
+    ring = Ring.choose(root)
     state = ring.fetch_state()
     services = choose_services(state, names)
     if lists:
@@ -248,7 +248,7 @@ def restore(
     if backup_id and at is not None:
         raise UsageError("--at", "cannot be combined with a backup's ID", next="omit one of them")
     moment = None if at is None else parse_at(at, clock.wall())
-    ring = Ring(root)
+    ring = Ring.choose(root)
     state = ring.fetch_state()
     name = choose_restored_service(state, service)
     host = choose_restoring_host(ring, state, name, backup_id, hostname)

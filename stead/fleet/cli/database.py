@@ -13,10 +13,10 @@ from typing import BinaryIO
 
 import click
 
-from stead.fleet.cli.routing import use_local_supervisor
+from stead.fleet.cli.connecting import connect_to_fleet
+from stead.fleet.cli.routing import find_local_machine
 from stead.fleet.destination import Destination, can_log_in, choose_destination, select_fleet
 from stead.fleet.selector import selector_option
-from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.databases import FleetDatabases
 from stead.hosts import running_jobs
 from stead.hosts.dashboard import clean_up_on_signals
@@ -41,7 +41,7 @@ def connect_fleet(selector: str) -> Iterator[FleetDatabases]:
         cause = "lists no hosts as USER@HOST, which this command needs"
         raise UsageError(fleet.source, cause, next="connect with the database's own client")
     clean_up_on_signals()
-    with Connections(fleet) as connections:
+    with connect_to_fleet(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
         yield FleetDatabases(connections)
 
@@ -79,8 +79,7 @@ def shell(
     if choose_destination(fleet) is Destination.THIS_MACHINE:
         from stead.fleet.local.databases import run_shell  # Fleets on SSH hosts do not need this.
 
-        use_local_supervisor(fleet)
-        run_shell(service, server, arguments, is_admin=admin)
+        run_shell(find_local_machine(fleet), service, server, arguments, is_admin=admin)
     with connect_database(selector, service, server) as database:
         return access.run_shell(database, arguments, is_admin=admin)
 

@@ -8,8 +8,9 @@ it. A *declaration* is a fleet in the form that the ring stores.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -19,7 +20,8 @@ from stead.environments import FLEET_FILE
 from stead.fleet.export import export_declaration, survey_hosts
 from stead.fleet.from_project import adapt_document, choose_role
 from stead.fleet.ring import Ring
-from stead.hosts.operations import ReadFile
+from stead.hosts.host import HostConnection
+from stead.hosts.operations import Forward, ReadFile
 from stead.project.cli.operate import connect_hosts
 from stead.project.cli.options import env_option
 from stead.project.hosts import Host, Hosts
@@ -29,7 +31,7 @@ from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors, write_atomic
-from supervisor.base.control.messages import Request
+from supervisor.base.control.client import PartCallback, ProgressCallback
 from supervisor.features.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -39,19 +41,23 @@ FLAT_ARRAY: Final = re.compile(r"= \[\n((?: {4}\S.*,\n)+)\]")
 HEADER: Final = "# docs/guides/project-to-fleet.md explains this file.\n\n"
 
 
-class ProjectRing(Ring):
-    """The ring of a project, which is reached through the project's own connections."""
+class ProjectClient:
+    """A supervisor of a project, which is reached through the project's own connections."""
 
-    def __init__(self, hosts: Hosts) -> None:
-        super().__init__(None)
-        self._hosts = hosts
+    has_logins = True
 
-    def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
-        return self._hosts.data_host.send(request)
+    def __init__(self, hosts: Hosts, connection: HostConnection) -> None:
+        self._hosts, self._connection, self.host = hosts, connection, connection.label
 
-    def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
-        (host,) = (host for host in self._hosts.configured if host.member_id == member_id)
-        return host.send(request)
+    def on(self, host: str) -> ProjectClient:
+        (connection,) = (item for item in self._hosts.configured if item.member_id == host)
+        return ProjectClient(self._hosts, connection)
+
+    def call(
+        self, request: Mapping[str, object], say: ProgressCallback, on_part: PartCallback
+    ) -> Any:
+        fields = dict(request)
+        return self._connection.call(Forward(str(fields.pop("command")), fields), told=say)
 
 
 @declare.command("fleet init", "Write the fleet file for the project in this directory")
@@ -71,7 +77,7 @@ def init(environment: str, *, as_json: bool) -> None:
             raise ConflictError(str(path), "already exists", next="move it away, or edit it")
         hosts.require_all_connected("the fleet file would lack that host")
         hosts.choose_running_host()
-        ring = ProjectRing(hosts)
+        ring = Ring(ProjectClient(hosts, hosts.data_host))
         for host in hosts.configured:
             host.refresh_ring_status()
         state = ring.fetch_state()

@@ -15,9 +15,9 @@ from pathlib import Path
 import click
 
 from stead.environments import PRODUCTION
+from stead.fleet.cli.connecting import connect_to_fleet
 from stead.fleet.destination import can_log_in, select_fleet
 from stead.fleet.selector import Selector, has_project, selector_option
-from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.network import are_links_up
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.options import yes_option
@@ -68,7 +68,7 @@ def connect(text: str) -> Iterator[RebootedHosts]:
     if not can_log_in(fleet):
         cause = "lists no hosts as USER@HOST, which this command needs"
         raise UsageError(fleet.source, cause, next="set reboot-at in [fleet], or reboot each host")
-    with Connections(fleet) as connections:
+    with connect_to_fleet(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
         members = map_concurrently(connections.entries, connections.open_member)
         map_concurrently(members, HostConnection.refresh_services)

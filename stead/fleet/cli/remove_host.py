@@ -19,6 +19,7 @@ from hart.toml import loads
 from stead.environments import PRODUCTION
 from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.cli.applying import apply_anywhere
+from stead.fleet.cli.connecting import choose_key_copy
 from stead.fleet.cli.routing import fetch_fleet_state
 from stead.fleet.cli.teardown import purge_option
 from stead.fleet.commits import find_clone, hash_text
@@ -86,7 +87,7 @@ def remove_host(
         confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
         connections.choose_contact(fleet.ssh_hosts)
         if member_ids:
-            expulsion.update_key_copy(connections)
+            expulsion.update_key_copy(connections, choose_key_copy(fleet))
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
         teardown.end_jobs(jobs)
@@ -95,7 +96,7 @@ def remove_host(
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         connections.lock(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        expulsion.expel_members(connections, member_ids)
+        expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
         failures = [connections.failures[key] for key in entries if key in connections.failures]
         if purge and failures:
             raise joined(failures)

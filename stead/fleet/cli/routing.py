@@ -10,7 +10,6 @@ The user selects a fleet with `--env`, or by running the command beside fleet.to
     SUPERVISOR     web1, ...          to STEAD_SUP_URL, or else to this machine's own supervisor
 
 `--on HOST` is the global option that runs a command on one host of the ring, or on `all` of them.
-`Ring(root=None)` is a client for the supervisor that this option and the variables select.
 """
 
 from __future__ import annotations
@@ -18,78 +17,69 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, assert_never
-
-import click
+from typing import NamedTuple, assert_never
 
 from depot.address import parse_server
-from depot.client.default_depot import DefaultDepot, use_default_depot
-from stead.environments import DEPOT_VARIABLES, TARGET_VARIABLES
+from stead.environments import DEPOT_VARIABLES
 from stead.fleet.destination import Destination, can_log_in, choose_destination
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring import Ring
 from steadlib.cli.console import say
+from steadlib.cli.invocation import Client, DepotAccess
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.features.fleet.messages import FleetState, GetFleet
+lazy from stead.fleet.cli.connecting import connect_to_fleet
+lazy from stead.fleet.local.machine import LocalMachine
+lazy from stead.fleet.ssh.client import SshClient
+lazy from stead.fleet.ssh.commands import choose_receivers, open_depot_tunnel
 
-NO_DEPOT_URL: Final = "-"  # A placeholder that matches no real server.
+
+class Route(NamedTuple):
+    """What a command needs in order to reach a fleet."""
+
+    global_options: Sequence[str] = ()  # These precede the command's name.
+    options: Sequence[str] = ()
+    client: Client | None = None
 
 
 @contextmanager
 def connect_supervisors(
     fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
-) -> Iterator[list[str]]:
-    """Direct the requests of a command to the fleet, and yield the options to put before it.
+) -> Iterator[Route]:
+    """Yield the route from a command to the fleet's supervisors.
 
-    For `stead --on web1 svc stop shop`, `path` is "svc stop", `arguments` is ["shop"], `host` is
-    "web1", and the result is ["--on", "web1"]. `is_per_host` says that the command concerns one
-    host, not the whole ring. With SSH hosts, `stead svc status` thus becomes `stead --on all svc
-    status`.
+    For `stead --on web1 svc stop shop`, `path` is "svc stop", `arguments` is ["shop"] and `host` is
+    "web1". `is_per_host` says that the command concerns one host, not the whole ring. With SSH
+    hosts, `stead svc status` thus becomes `stead --on all svc status`.
     """
     destination = choose_destination(fleet)
     match destination:
         case Destination.SSH_HOSTS | Destination.AWS:
-            from stead.fleet.ssh import commands
-
-            with commands.relay_requests(
-                fleet, path, arguments, host, is_per_host=is_per_host
-            ) as default_options:
-                yield [*default_options, *(["--on", host] if host else [])]
-        case Destination.THIS_MACHINE:
-            use_local_supervisor(fleet)
-            yield []  # It has only one host.
+            with connect_to_fleet(fleet) as connections:
+                on = choose_receivers(connections, path, arguments, host, is_per_host=is_per_host)
+                yield Route(["--on", host] if host else on, client=SshClient(connections))
+        case Destination.THIS_MACHINE:  # It has only one host.
+            yield Route(options=[f"--root={find_local_machine(fleet).root.path}"])
         case Destination.SUPERVISOR:
-            yield choose_remote_host(fleet, host)
+            yield Route(choose_remote_host(fleet, host))
         case _:
             assert_never(destination)
 
 
-def use_local_supervisor(fleet: FleetFile) -> None:
-    """Point all later requests of this process at the fleet's supervisor on this machine.
-
-    This changes `os.environ`: it sets STEAD_ROOT, and removes the variables that name another
-    supervisor, such as STEAD_SUP_URL.
-    """
-    from stead.fleet.local.machine import LocalMachine
-
+def find_local_machine(fleet: FleetFile) -> LocalMachine:
+    """Return the fleet on this machine, or raise UnavailableError if it is not running."""
     machine = LocalMachine(fleet)
-    if machine.read_supervisor_build() is None:
-        cause = "is not running on this machine"
-        raise UnavailableError(f"the fleet {machine.ring}", cause, next="stead apply fleet.toml")
+    machine.require_running()
     say(f"using the fleet {machine.ring} from {fleet.source}")
-    for name in TARGET_VARIABLES:
-        os.environ.pop(name, None)
-    os.environ["STEAD_ROOT"] = str(machine.root.path)
+    return machine
 
 
 def choose_remote_host(fleet: FleetFile, host: str) -> list[str]:
     """Check that the supervisor is in the fleet's ring, and return the `--on` option, if any."""
-    ring = Ring(root=None)
-    # `Ring.send` keeps `--on` in Click's context. No command runs yet, so it gets an empty one.
-    with click.Context(click.Command(name=None)):
-        require_same_ring(fleet, ring.send(GetFleet()))
+    ring = Ring.choose(root=None)
+    require_same_ring(fleet, ring.send(GetFleet()))
     say(f"using the fleet {fleet.name} from {fleet.source}")
-    host = host or ring.remote_host
+    host = host or ring.client.host
     return ["--on", host] if host else []
 
 
@@ -104,62 +94,49 @@ def require_same_ring(fleet: FleetFile, state: FleetState) -> None:
 
 def fetch_fleet_state(fleet: FleetFile) -> FleetState:
     """Return the declaration and the history of a fleet, wherever its hosts are."""
-    destination = choose_destination(fleet)
     if can_log_in(fleet):
-        from stead.fleet.ssh.connections import Connections
-
-        with Connections(fleet) as connections:
+        with connect_to_fleet(fleet) as connections:
             connections.choose_contact(connections.entries)
             return connections.open_contact().send(GetFleet())
-    if destination is Destination.THIS_MACHINE:
-        use_local_supervisor(fleet)
-    state = Ring(root=None).send(GetFleet())
+    is_local = choose_destination(fleet) is Destination.THIS_MACHINE
+    ring = Ring(find_local_machine(fleet).client) if is_local else Ring.choose(root=None)
+    state = ring.send(GetFleet())
     require_same_ring(fleet, state)
     return state
 
 
 @contextmanager
-def connect_depot(fleet: FleetFile, *, is_explicit: bool) -> Iterator[None]:
-    """Make the fleet's depot the default for the commands inside the `with` block.
+def connect_depot(fleet: FleetFile, *, is_explicit: bool) -> Iterator[DepotAccess | None]:
+    """Yield the fleet's depot, or None if the command is to use the one that its variables name.
 
     `is_explicit` says that the user has named the fleet, with `--env` or STEAD_ENV. The fleet must
-    then have a depot, and a variable like STEAD_DEPOT_URL that names another one is removed from
-    `os.environ`.
+    then have a depot.
     """
-    if is_explicit:
-        fleet_server = parse_server(fleet.depot_url or NO_DEPOT_URL)
-        for name in DEPOT_VARIABLES:
-            if parse_server(os.environ.get(name, "")) != fleet_server:
-                os.environ.pop(name, None)
     with find_depot(fleet) as depot:
         if depot is None and is_explicit:
             raise NotFoundError(fleet.source, "has no depot", next="pass the depot's --url")
-        if depot is None:
-            yield
-            return
-        with use_default_depot(depot):
-            yield
+        own_url = next(filter(None, map(os.environ.get, DEPOT_VARIABLES)), "")
+        has_both = bool(own_url and fleet.depot_url)
+        # The user's token goes only to a depot that the user's own variable names.
+        is_own_depot = has_both and parse_server(own_url) == parse_server(fleet.depot_url)
+        yield None if is_own_depot else depot
 
 
 @contextmanager
-def find_depot(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
+def find_depot(fleet: FleetFile) -> Iterator[DepotAccess | None]:
     """Yield the depot that the file names, or else the one that Stead runs for it, or None."""
     destination = choose_destination(fleet)
     if fleet.depot_url:
         say(f"using {fleet.depot_url} from {fleet.source}; to send your token, set STEAD_DEPOT_URL")
-        yield DefaultDepot(fleet.depot_url)
+        yield DepotAccess(fleet.depot_url)
     elif can_log_in(fleet):
-        from stead.fleet.ssh.commands import open_depot_tunnel
-
-        with open_depot_tunnel(fleet) as depot:
+        with connect_to_fleet(fleet) as connections, open_depot_tunnel(connections) as depot:
             yield depot
     elif destination is Destination.THIS_MACHINE:
-        from stead.fleet.local.machine import LocalMachine
-
         local = LocalMachine(fleet).depot
         if not local.is_running:
             raise UnavailableError("the depot", "is not running", next="stead apply fleet.toml")
         say(f"using the depot of the fleet {fleet.name} on this machine")
-        yield DefaultDepot(local.url, local.token)
+        yield DepotAccess(local.url, local.token)
     else:
         yield None

@@ -14,9 +14,11 @@ from typing import Any
 import click
 
 from stead.clones import get_deployer_name
-from stead.fleet.cli.routing import use_local_supervisor
+from stead.fleet.cli.connecting import connect_to_fleet
+from stead.fleet.cli.routing import find_local_machine
 from stead.fleet.destination import Destination, choose_destination, select_fleet
 from stead.fleet.fleet_file import FleetFile
+from stead.fleet.ring import Ring
 from stead.fleet.selector import selector_option
 from stead.fleet.ssh.connections import Connections
 from stead.hosts import dashboard
@@ -31,7 +33,6 @@ from steadlib.cli.invocation import run_nested
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, UsageError
 from steadlib.spelling import did_you_mean
-from supervisor.cli.options import send
 from supervisor.features.fleet.messages import GetFleet
 from supervisor.model.messages.access import RevokeOperatorToken
 
@@ -55,7 +56,7 @@ def list_service_hosts(
     fleet: FleetFile, service: str, host: str | None
 ) -> Iterator[tuple[Connections, list[str]]]:
     """Yield the hosts to which the ring assigns a service. The file may have been edited since."""
-    with Connections(fleet) as connections:
+    with connect_to_fleet(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
         if host is not None:
             yield connections, [connections.find_entry(host)]
@@ -83,6 +84,12 @@ def list_service_hosts(
         # The reachable hosts come first.
         entries.sort(key=lambda entry: hosts[entry].member_id not in reachable)
         yield connections, entries
+
+
+def run_locally(fleet: FleetFile, arguments: list[str]) -> int:
+    """Run a command such as `svc logs` for the fleet on this machine."""
+    group, name, *rest = arguments
+    return run_nested([group, name, f"--root={find_local_machine(fleet).root.path}", *rest])
 
 
 def choose_service(fleet: FleetFile, service: str | None) -> str:
@@ -127,8 +134,7 @@ def logs(
     request = ReadLogs(choose_service(fleet, service), json=as_json, **options)
     alternative = f"stead --on HOST svc logs {request.service}"
     if require_login(fleet, alternative) is Destination.THIS_MACHINE:
-        use_local_supervisor(fleet)
-        return run_nested(format_logs_command(request))
+        return run_locally(fleet, format_logs_command(request))
     with list_service_hosts(fleet, request.service, host) as (connections, entries):
         connections.try_each(connections.open_member, entries)
         usable = [entry for entry in entries if entry not in connections.failures] or entries
@@ -159,8 +165,7 @@ def run(
         raise UsageError(command[0], "must come before SERVICE", next="move the option")
     arguments = ["svc", "exec", *(["--plain"] if plain else []), service, *command]
     if require_login(fleet, f"on a host, run stead svc exec {service}") is Destination.THIS_MACHINE:
-        use_local_supervisor(fleet)
-        return run_nested(arguments)
+        return run_locally(fleet, arguments)
     with list_service_hosts(fleet, service, host) as (connections, entries):
         connections.choose_contact(entries)
         target = connections.open_contact()
@@ -184,7 +189,7 @@ def open_dashboard(selector: str, host: str | None, *, no_browser: bool, as_json
     if require_login(fleet, "see docs/reference/remote-control.md") is Destination.THIS_MACHINE:
         open_local_dashboard(fleet, user_name, opens_browser=opens_browser, as_json=as_json)
         return
-    with Connections(fleet) as connections:
+    with connect_to_fleet(fleet) as connections:
         target = connections.open_member(connections.find_entry(host or ""))
         dashboard.forward_dashboard(
             target, user_name, "/", opens_browser=opens_browser, as_json=as_json
@@ -194,16 +199,15 @@ def open_dashboard(selector: str, host: str | None, *, no_browser: bool, as_json
 def open_local_dashboard(
     fleet: FleetFile, user_name: str, *, opens_browser: bool, as_json: bool
 ) -> None:
-    from stead.fleet.local.machine import LocalMachine  # Fleets on SSH hosts do not need this.
-
-    use_local_supervisor(fleet)
+    machine = find_local_machine(fleet)
+    ring = Ring(machine.client)
     dashboard.clean_up_on_signals()
-    created = send(None, dashboard.build_token_request(user_name))
+    created = ring.send(dashboard.build_token_request(user_name))
     try:
-        port = LocalMachine(fleet).read_port("dashboard")
+        port = machine.read_port("dashboard")
         with serve_signed_in(port, created.token, "/") as link:
             dashboard.show_link(link, opens_browser=opens_browser, as_json=as_json)
             say("press Ctrl-C to sign out")
-            dashboard.wait_for_interrupt(lambda: send(None, GetFleet()))
+            dashboard.wait_for_interrupt(lambda: ring.send(GetFleet()))
     finally:
-        send(None, RevokeOperatorToken(id=created.id))
+        ring.send(RevokeOperatorToken(id=created.id))

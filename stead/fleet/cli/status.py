@@ -21,7 +21,7 @@ from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.cli.options import send
+from supervisor.cli.options import choose_client, send, send_through
 from supervisor.features.fleet.core.data_reports import DataStatus
 from supervisor.features.fleet.messages import (
     CheckFleetStatus,
@@ -100,7 +100,9 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     if check and not history:
-        reply = add_stack_check(add_visits(send(root, CheckFleetStatus())))
+        client = choose_client(root)
+        reply = add_visits(send_through(client, CheckFleetStatus()), has_logins=client.has_logins)
+        reply = add_stack_check(reply, client)
     else:
         reply = send(root, GetFleetStatus())
     require_history(reply.history)

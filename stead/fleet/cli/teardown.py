@@ -13,7 +13,6 @@ from functools import partial
 
 import click
 
-from stead.fleet import cloud
 from stead.fleet.cli.services import require_login
 from stead.fleet.destination import Destination, select_fleet
 from stead.fleet.fleet_file import LOCAL_HOST, FleetFile
@@ -30,6 +29,7 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import SteadError, joined
 from supervisor.features.fleet.messages import GetFleet
+lazy from stead.aws.deployment.teardown import tear_down
 
 purge_option = click.option(
     "--purge", is_flag=True, help="Also delete Stead, the depot and all data, logs and secrets."
@@ -60,7 +60,6 @@ def down(selector: str, wait_s: float, *, purge: bool, yes: bool, as_json: bool)
     if destination is Destination.THIS_MACHINE:
         stopped = stop_local_fleet(fleet, wait_s, kills, purge=purge, yes=yes)
     elif destination is Destination.AWS:
-        tear_down = cloud.load("teardown").tear_down
         stopped, kept = tear_down(fleet, wait_s, purge=purge, yes=yes, kills=kills)
     else:
         stopped = stop_ssh_hosts(fleet, wait_s, kills, purge=purge, yes=yes)

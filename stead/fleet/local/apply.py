@@ -42,7 +42,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
                 machine.depot.add_keys(fleet.origin_keys)
     if uses_own_depot:
         fleet = replace(fleet, depot_url="")
-    ring = Ring(str(machine.root.path))
+    ring = Ring(machine.client)
     setup = HostSetup(
         member_ids={LOCAL_HOST: ring.send(GetRingStatus()).member},
         depot_url=machine.depot.url if uses_own_depot else "",

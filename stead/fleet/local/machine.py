@@ -40,6 +40,7 @@ from steadlib.limits import TOML_MAX
 from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
+from supervisor.cli.clients import SocketClient
 from supervisor.cli.options import send
 from supervisor.features.fleet.depot_token_file import locate_token, parse_token, store_token
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
@@ -91,6 +92,7 @@ class LocalMachine:
         self._top = fleet.directory / LOCAL_STATE_DIR
         self.directory = self._top / self.ring
         self.root = Root(self.directory / "root")
+        self.client = SocketClient(str(self.root.path))
         self.build_environ = {"XDG_STATE_HOME": str(self._top / BUILDS_DIR)}
         self.depot = LocalDepot(self)
 
@@ -149,6 +151,11 @@ class LocalMachine:
         with suppress(UnavailableError):
             return send(str(self.root.path), GetSupervisorStatus(), explain=False).build or ""
         return None
+
+    def require_running(self) -> None:
+        if self.read_supervisor_build() is None:
+            cause = "is not running on this machine"
+            raise UnavailableError(f"the fleet {self.ring}", cause, next="stead apply fleet.toml")
 
     def start_supervisor(self) -> None:
         """Start the supervisor. One from another build of Stead is upgraded without a restart."""

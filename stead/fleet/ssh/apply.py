@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from stead.fleet.apply import apply_to_target
 from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.backups.keys import list_available_keys, refuse_unkept_key
+from stead.fleet.cloud import RingKeyCopy
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.packages.machines import BuildMachines
 from stead.fleet.placement import HostSetup
@@ -24,6 +25,7 @@ from stead.fleet.planning import plan_new_ring
 from stead.fleet.review import review_file
 from stead.fleet.ring import Ring
 from stead.fleet.ring_state import RingState
+from stead.fleet.ssh.client import SshClient
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import record_hosts
 from stead.fleet.ssh.logins import SshLogins
@@ -33,7 +35,6 @@ from stead.fleet.ssh.setup import Setup
 from stead.fleet.target import Target
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
-from steadlib.cli.invocation import use_relay
 from steadlib.errors import SteadError
 from supervisor.features.fleet.core.depot_access import DEPOT_ROLE
 
@@ -42,7 +43,7 @@ class SshRing(Ring):
     """A ring whose SSH hosts are reached on their own control sockets."""
 
     def __init__(self, setup: HostSetup, connections: Connections) -> None:
-        super().__init__(None)
+        super().__init__(SshClient(connections))
         self._member_ids, self._connections = set(setup.member_ids.values()), connections
         self._instance_members: set[str] = set()
 
@@ -71,8 +72,9 @@ class SshRing(Ring):
         return member_id in self._member_ids or member_id in self._connections.former_members
 
 
-def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
-    with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
+def apply_over_ssh(fleet: FleetFile, options: ApplyOptions, key_copy: RingKeyCopy | None) -> int:
+    """Apply a file, and return the exit code. Only a fleet with AWS roles has a `key_copy`."""
+    with Connections(fleet) as connections:
         setup, lines = Setup(connections, assume_yes=options.yes), list[PlanLine]()
         connections.is_fleet_locked = options.is_fleet_locked
         if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
@@ -106,7 +108,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions) -> int:
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
         )
-        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids)
+        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, key_copy)
         target = Target(ring=ring, setup=result, machines=machines, logins=logins)
         return apply_to_target(target, fleet, options)
 
@@ -158,8 +160,7 @@ def read_ring(setup: Setup) -> RingState | None:
     state = None
     for entry in setup.list_members():
         try:
-            with use_relay(entry, setup.connections.relay):
-                state = Ring(None).fetch_state()
+            state = Ring(SshClient(setup.connections, entry)).fetch_state()
         except SteadError:
             continue  # The setup may upgrade or repair this host.
         finally:

@@ -13,8 +13,6 @@ from contextlib import contextmanager
 from socketserver import BaseRequestHandler
 from typing import Final
 
-from depot.client.default_depot import DefaultDepot
-from stead.fleet.checked_status import STACK_CHECK
 from stead.fleet.fleet_file import (
     FleetFile,
     find_depot_host,
@@ -23,7 +21,7 @@ from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.operations import GrantDepotAccess
 from stead.hosts.dashboard_tunnel import serve
 from steadlib.cli.console import say
-from steadlib.cli.invocation import use_relay
+from steadlib.cli.invocation import DepotAccess
 from steadlib.errors import UsageError
 from steadlib.http.connection import LOOPBACK
 from supervisor.features.fleet.core.depot_access import DEPOT_PORT
@@ -37,15 +35,15 @@ ANY_HOST_COMMANDS: Final = frozenset(
 ALL_HOSTS_COMMANDS: Final = frozenset({"doctor", "sup status", "svc status"})
 
 
-@contextmanager
-def relay_requests(
-    fleet: FleetFile, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
-) -> Iterator[list[str]]:
-    """Relay supervisor requests over SSH, and yield the options to put before the command.
+def choose_receivers(
+    connections: Connections, path: str, arguments: Sequence[str], host: str, *, is_per_host: bool
+) -> list[str]:
+    """Choose the hosts that receive a command, and return the options to put before it.
 
     For `stead --on web1 svc stop shop`, `path` is "svc stop", `arguments` is ["shop"] and `host` is
     "web1". `is_per_host` says that the command concerns one host, and not the whole ring.
     """
+    fleet = connections.fleet
     names_member = path == "ring depart" and bool(arguments) and not arguments[0].startswith("-")
     needs_host = is_per_host and not (host or names_member)
     if needs_host and path not in ANY_HOST_COMMANDS | ALL_HOSTS_COMMANDS:
@@ -56,26 +54,23 @@ def relay_requests(
             f"applies to one host of {fleet.source}",
             next=f"name the host: stead --on {example} {path} …",
         )
-    with Connections(fleet) as connections, use_relay(fleet.source, connections.relay):
-        if connections.cloud is not None:
-            connections.enter_context(STACK_CHECK.set(connections.cloud.check_stack))
-        if needs_host and path in ANY_HOST_COMMANDS:
-            connections.choose_contact(
-                list_service_hosts(connections, arguments) or connections.entries
-            )
-            name = connections.open_contact().shown_name
-            say(f"on {name} of {fleet.name}; choose another host with stead --on HOST {path}")
-        else:
-            say(f"using the fleet {fleet.name} from {fleet.source}")
-        if not is_per_host and not host:
-            # Some requests about a group, such as a rollout, need a host that runs its service.
-            preferred = list_service_hosts(connections, arguments)
-            connections.choose_contact(dict.fromkeys([*preferred, *connections.entries]))
-        if (needs_host and path in ALL_HOSTS_COMMANDS) or host == "all":
-            # Logins may prompt, so they must not count toward the timeout of each host.
-            connections.try_each(connections.open_member)
-            connections.skips_removed_hosts = True
-        yield ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
+    if needs_host and path in ANY_HOST_COMMANDS:
+        connections.choose_contact(
+            list_service_hosts(connections, arguments) or connections.entries
+        )
+        name = connections.open_contact().shown_name
+        say(f"on {name} of {fleet.name}; choose another host with stead --on HOST {path}")
+    else:
+        say(f"using the fleet {fleet.name} from {fleet.source}")
+    if not is_per_host and not host:
+        # Some requests about a group, such as a rollout, need a host that runs its service.
+        preferred = list_service_hosts(connections, arguments)
+        connections.choose_contact(dict.fromkeys([*preferred, *connections.entries]))
+    if (needs_host and path in ALL_HOSTS_COMMANDS) or host == "all":
+        # Logins may prompt, so they must not count toward the timeout of each host.
+        connections.try_each(connections.open_member)
+        connections.skips_removed_hosts = True
+    return ["--on", "all"] if needs_host and path in ALL_HOSTS_COMMANDS else []
 
 
 def list_service_hosts(connections: Connections, arguments: Sequence[str]) -> list[str]:
@@ -89,24 +84,23 @@ def list_service_roles(fleet: FleetFile, arguments: Sequence[str]) -> set[str]:
 
 
 @contextmanager
-def open_depot_tunnel(fleet: FleetFile) -> Iterator[DefaultDepot | None]:
+def open_depot_tunnel(connections: Connections) -> Iterator[DepotAccess | None]:
     """Yield a tunnel to the depot that Stead runs for the fleet, or None if there is none."""
-    with Connections(fleet) as connections:
-        if not (entry := find_depot_host(fleet) or find_shared_depot_host(connections)):
-            yield None
-            return
-        host = connections.open_agent(entry)
-        access = host.call(GrantDepotAccess())
+    fleet = connections.fleet
+    if not (entry := find_depot_host(fleet) or find_shared_depot_host(connections)):
+        yield None
+        return
+    host = connections.open_agent(entry)
+    access = host.call(GrantDepotAccess())
 
-        class Relay(BaseRequestHandler):
-            def handle(self) -> None:
-                host.ssh.relay(self.request, DEPOT_PORT)
+    class Relay(BaseRequestHandler):
+        def handle(self) -> None:
+            host.ssh.relay(self.request, DEPOT_PORT)
 
-        with serve(Relay) as port:
-            url = f"{'https' if access.authority else 'http'}://{LOOPBACK}:{port}"
-            depot = f"the depot of the fleet {fleet.name} on {host.shown_name}"
-            say(f"{url} is an SSH tunnel to {depot}")
-            yield DefaultDepot(url, access.token, access.authority)
+    with serve(Relay) as port:
+        url = f"{'https' if access.authority else 'http'}://{LOOPBACK}:{port}"
+        say(f"{url} is an SSH tunnel to the depot of the fleet {fleet.name} on {host.shown_name}")
+        yield DepotAccess(url, access.token, access.authority)
 
 
 def find_shared_depot_host(connections: Connections) -> str:

@@ -4,7 +4,7 @@ An *agent*, which the command starts as root on each host, forwards the requests
 control socket. The *contact* is the host that receives those for the whole ring. A *former* host
 has left the file, but may still be needed, for example to pass on a secret.
 
-The hosts are those that the file lists as USER@HOST, or else the instances of its AWS roles.
+The hosts are those that the file lists as USER@HOST, or else the instances in `cloud`.
 
 A command that changes hosts takes two locks on each host that it uses, always in this order:
 
@@ -26,7 +26,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from stead.clones import get_deployer_name
-from stead.fleet.cloud import CloudHosts, open_instances
+from stead.fleet.cloud import CloudHosts
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.ring_state import RingState
 from stead.fleet.ssh.rules import SURVEY_SCRIPT, HostSurvey
@@ -87,8 +87,6 @@ class Connections(ExitStack):
         self.former_logins: dict[str, Login] = {}  # The hosts that are no longer in the file.
         self.former_members: dict[str, str] = {}  # The entries of some of them, by member ID.
         self.add_former_hosts(former_entries)
-        if cloud is None and fleet.aws_roles and not fleet.ssh_hosts:
-            cloud = self.enter_context(open_instances(fleet))
         self.cloud = cloud
         if cloud is not None:
             self._use_instances(cloud)

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 
-from stead.fleet import cloud, leaving_hosts
+from stead.fleet import leaving_hosts
+from stead.fleet.cloud import RingKeyCopy
 from stead.fleet.ssh import teardown
 from stead.fleet.ssh.connections import Connections
 from stead.fleet.ssh.earlier_hosts import list_earlier_hosts
@@ -25,7 +26,9 @@ from supervisor.model.messages.access import GetJoinRules
 from supervisor.model.messages.ring import DepartRing
 
 
-def expel_idle_hosts(connections: Connections, planned_ids: Collection[str]) -> None:
+def expel_idle_hosts(
+    connections: Connections, planned_ids: Collection[str], key_copy: RingKeyCopy | None
+) -> None:
     """Stop and expel those of the planned members that have unloaded their services by now."""
     state = connections.read_state(connections.contact)
     member_ids = [
@@ -36,7 +39,7 @@ def expel_idle_hosts(connections: Connections, planned_ids: Collection[str]) -> 
     entries = _find_entries(connections, member_ids)
     surveys = teardown.survey_hosts(connections, list(entries.values()))
     teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
-    expel_members(connections, member_ids)
+    expel_members(connections, member_ids, key_copy)
     stopped = {key for key, entry in entries.items() if entry not in connections.failures}
     if names := state.name_members(set(member_ids) - stopped):
         raise UnavailableError(
@@ -65,12 +68,12 @@ def _find_entries(connections: Connections, member_ids: Collection[str]) -> dict
     return entries
 
 
-def update_key_copy(connections: Connections) -> None:
+def update_key_copy(connections: Connections, key_copy: RingKeyCopy | None) -> None:
     """Store the ring key for new AWS instances. Before an expulsion, this tests the access."""
-    if not connections.fleet.aws_roles:
+    if key_copy is None:
         return
     contact, survey = connections.open_contact(), connections.survey(connections.contact)
-    cloud.load("ring_key").update_ring_key(
+    key_copy(
         connections.fleet,
         contact.call(ExportRingKey(connections.fleet.name)).decode(),
         known_keys=survey.known_ring_keys,
@@ -78,7 +81,9 @@ def update_key_copy(connections: Connections) -> None:
     )
 
 
-def expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
+def expel_members(
+    connections: Connections, member_ids: Sequence[str], key_copy: RingKeyCopy | None
+) -> None:
     """Take members out of the ring, and replace the ring key and the depot's token."""
     if not member_ids:
         return
@@ -88,7 +93,7 @@ def expel_members(connections: Connections, member_ids: Sequence[str]) -> None:
     # `stead ring expel` cannot make up for the later steps, so they also follow a failure.
     with ExitStack() as later_steps:
         later_steps.callback(_replace_depot_token, connections)
-        later_steps.callback(update_key_copy, connections)
+        later_steps.callback(update_key_copy, connections, key_copy)
         _replace_ring_key(connections, member_ids)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import assert_never
 
 from stead.fleet import plan_steps
+from stead.fleet.cloud import RingKeyCopy
 from stead.fleet.ring_state import RingState
 from stead.fleet.ssh import expulsion
 from stead.fleet.ssh.network import SshNetwork
@@ -15,7 +16,10 @@ from stead.fleet.ssh.setup import Setup
 class SshLogins:
     """The `HostLogins` of one apply. `member_ids` has the usable hosts, by their entries."""
 
-    def __init__(self, setup: Setup, member_ids: Mapping[str, str]) -> None:
+    def __init__(
+        self, setup: Setup, member_ids: Mapping[str, str], key_copy: RingKeyCopy | None
+    ) -> None:
+        self._key_copy = key_copy
         self._connections, self._network = setup.connections, SshNetwork(setup, member_ids)
 
     def list_unlinked_hosts(self, state: RingState) -> list[str]:
@@ -28,8 +32,8 @@ class SshLogins:
             case plan_steps.TrimPrivateNetwork():
                 self._network.trim(step)
             case plan_steps.CopyRingKeyToCloud():
-                expulsion.update_key_copy(self._connections)
+                expulsion.update_key_copy(self._connections, self._key_copy)
             case plan_steps.ExpelHosts():
-                expulsion.expel_idle_hosts(self._connections, step.member_ids)
+                expulsion.expel_idle_hosts(self._connections, step.member_ids, self._key_copy)
             case _:
                 assert_never(step)

@@ -13,7 +13,8 @@ from supervisor.base.control import client
 from supervisor.base.control.messages import Request
 from supervisor.base.control.not_running import add_diagnosis
 from supervisor.base.control.signed import send_signed
-from supervisor.cli.options import delegate_signing, get_login_name, sign_locally
+from supervisor.cli.clients import delegate_signing, sign_locally
+from supervisor.cli.options import get_login_name
 
 
 def forward(request: Forward, channel: Channel) -> object:

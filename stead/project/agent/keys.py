@@ -33,7 +33,7 @@ def export_ring_key(request: ExportRingKey) -> bytes:
 
 
 def choose_authority(request: ChooseAuthority) -> None:
-    send(build_authority_request(None, request))
+    send(build_authority_request(send, request))
 
 
 OPERATIONS = (import_key, create_ring_key, export_ring_key, choose_authority)

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
-from importlib import import_module
 from pathlib import Path
-from typing import Final
 
 from stead.hosts.agent.channel import Channel
 from stead.hosts.agent.dispatch import Handler, index_handlers, respond
@@ -26,30 +24,69 @@ from stead.hosts.protocol import (
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
-
-# The modules are imported in this order, and only until one handles the operation. A build needs
-# the first line, and an ordinary deployment the first three.
-MODULES: Final = (
-    *("main", "stead.hosts.agent.commands"),
-    *("stead.hosts.agent.control", "projects", "stead.hosts.agent.system"),
-    *("claims", "data_files", "probes"),
-    *("backup_and_restore.backups", "archiver.survey"),
-    *("images", "keys", "secret_store", "services", "addresses", "group_state", "cleanup"),
-    *("database_access.servers", "database_access.importing", "database_access.usage"),
-    *("included_packages", "stead.hosts.agent.received_images"),
-    *("backup_and_restore.sources", "backup_and_restore.staging", "backup_and_restore.cutover"),
-    *("stead.fleet.ssh.depot_agent", "stead.fleet.ssh.host_agent"),
+lazy from stead.fleet.ssh import depot_agent, host_agent, read_only_agent
+lazy from stead.hosts.agent import commands, control, received_images, system
+lazy from stead.project.agent import (
+    addresses,
+    claims,
+    cleanup,
+    data_files,
+    group_state,
+    images,
+    included_packages,
+    keys,
+    probes,
+    projects,
+    secret_store,
+    services,
 )
-READ_ONLY_MODULES: Final = ("stead.fleet.ssh.read_only_agent",)
+lazy from stead.project.agent.archiver import survey
+lazy from stead.project.agent.backup_and_restore import backups, cutover, sources, staging
+lazy from stead.project.agent.database_access import importing, servers, usage
+
+Operations = tuple[Handler, ...]
+
+
+def iter_operations() -> Iterator[Operations]:
+    """Yield the handlers by module. A module is imported only once the caller has come that far."""
+    yield OPERATIONS
+    yield commands.OPERATIONS  # A build needs no more.
+    yield control.OPERATIONS
+    yield projects.OPERATIONS
+    yield system.OPERATIONS
+    yield claims.OPERATIONS
+    yield data_files.OPERATIONS
+    yield probes.OPERATIONS  # An ordinary deployment needs no more.
+    yield backups.OPERATIONS
+    yield survey.OPERATIONS
+    yield images.OPERATIONS
+    yield keys.OPERATIONS
+    yield secret_store.OPERATIONS
+    yield services.OPERATIONS
+    yield addresses.OPERATIONS
+    yield group_state.OPERATIONS
+    yield cleanup.OPERATIONS
+    yield servers.OPERATIONS
+    yield importing.OPERATIONS
+    yield usage.OPERATIONS
+    yield included_packages.OPERATIONS
+    yield received_images.OPERATIONS
+    yield sources.OPERATIONS
+    yield staging.OPERATIONS
+    yield cutover.OPERATIONS
+    yield depot_agent.OPERATIONS
+    yield host_agent.OPERATIONS
 
 
 @cache
-def load_handlers(module: str) -> Mapping[str, Handler]:
-    path = module if module.startswith("stead.") else f"stead.project.agent.{module}"
-    return index_handlers(import_module(path).OPERATIONS)
+def load_handlers(operations: Operations) -> Mapping[str, Handler]:
+    return index_handlers(operations)
 
 
-def dispatch(call: Call, channel: Channel, modules: Sequence[str] = MODULES) -> Response:
+def dispatch(call: Call, channel: Channel, *, is_read_only: bool = False) -> Response:
+    modules: Iterable[Operations] = (
+        [read_only_agent.OPERATIONS] if is_read_only else iter_operations()
+    )
     tables = (table for table in map(load_handlers, modules) if call.operation in table)
     return respond(call, next(tables, {}), channel)
 
@@ -72,16 +109,13 @@ def acquire_lock(request: Lock, channel: Channel) -> None:
     """Lock the host or a build directory until this process exits."""
     take_lock(request.path, request.holder, channel.say)
     if request.path == LOCK_PATH and any(Path(PROJECTS_DIR).glob(f"*/{JOURNAL_FILE}")):
-        from stead.project.agent.backup_and_restore import cutover  # This import is slow.
-
         cutover.settle_abandoned(channel.say)
 
 
 def serve(channel: Channel, host_id: str, *, is_read_only: bool = False) -> None:
     channel.send(Hello(protocol=PROTOCOL_VERSION, id=host_id, abilities=list(ABILITIES)))
-    modules: Sequence[str] = READ_ONLY_MODULES if is_read_only else MODULES
     while True:
-        channel.send(dispatch(channel.receive(), channel, modules))
+        channel.send(dispatch(channel.receive(), channel, is_read_only=is_read_only))
 
 
 OPERATIONS = (acquire_lock, read_snapshot)

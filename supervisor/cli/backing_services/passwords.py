@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from supervisor.cli.configuration.config_secret import build_secret_request
 from supervisor.cli.options import send
@@ -17,7 +18,7 @@ def store_secret(
     `hosts` lists the hosts that may read the secret. If it is empty, the readers stay unchanged.
     """
     for group, key in targets:
-        sealed = build_secret_request(root, group, key, lambda: value, hosts)
+        sealed = build_secret_request(partial(send, root), group, key, lambda: value, hosts)
         send(
             root,
             ApplySecret(

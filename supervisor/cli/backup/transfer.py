@@ -8,6 +8,7 @@ needs the ring key, which encrypts the traffic between hosts, to start.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -130,7 +131,9 @@ def restore(root: str | None, restoration: Restoration) -> None:
         new_readers = [] if restoration.exists else [send(root, GetSupervisorStatus()).member_id]
         send(
             root,
-            build_secret_request(root, entry_id.group, entry_id.name, lambda: value, new_readers),
+            build_secret_request(
+                partial(send, root), entry_id.group, entry_id.name, lambda: value, new_readers
+            ),
         )
 
 

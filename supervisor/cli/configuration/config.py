@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -218,7 +219,7 @@ def config_apply(
         key = version  # With --secret, the second argument is the secret's key.
         host_names = [name for host_list in hosts for name in host_list.split(",") if name]
         sealed_secret = build_secret_request(
-            root,
+            partial(send, root),
             group,
             key,
             lambda: (

@@ -6,7 +6,6 @@ Secret values are encrypted before they leave this process.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from getpass import getpass
 
 import click
@@ -20,6 +19,7 @@ from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import (
+    SendRequest,
     fetch_named_readers,
     fetch_present_readers,
     seal_value,
@@ -30,7 +30,7 @@ from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
 
 
 def build_secret_request(
-    root: str | None,
+    send_request: SendRequest,
     group: str,
     key: str,
     get_value: Callable[[], str],
@@ -48,9 +48,9 @@ def build_secret_request(
     `config apply --secret`.
     """
     if hosts:
-        readers = fetch_named_readers(partial(send, root), group, key, hosts)
+        readers = fetch_named_readers(send_request, group, key, hosts)
     else:
-        readers = fetch_present_readers(partial(send, root), group, key, command_line=command_line)
+        readers = fetch_present_readers(send_request, group, key, command_line=command_line)
     request = seal_value(key, get_value(), readers, by=get_login_name(), at=clock.wall())
     say(f"{key} is encrypted for {', '.join(readers.names)}")
     return request

@@ -14,7 +14,6 @@ With `--json`, the output is a single list that contains each host's result or e
 from __future__ import annotations
 
 import json
-import os
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -23,8 +22,8 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from hart.root import Root
 from steadlib.cli.console import get_output_width, say, show_error, show_json, show_lines, warn
+from steadlib.cli.invocation import Client
 from steadlib.errors import (
     EXIT_DIFFERS,
     ConflictError,
@@ -36,14 +35,13 @@ from steadlib.errors import (
 )
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
+from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet.parallel import CommandResult, capture_stdout, run_in_threads
 from supervisor.cli.rings.ring import complete_member_list
 from supervisor.cli.services.svc_status import FailedName, show_status
 from supervisor.cli.status_format import TableRow, describe_problems
 from supervisor.model.messages.lease import ListElections
 from supervisor.model.messages.ring import GetRingStatus, ListMembers, MemberRow
-from supervisor.model.settings import Settings
-from supervisor.ring.remote_commands.client import run_on_host
 
 # Runs a command on one member and returns the exit code. The list holds the member ID followed by
 # the command's arguments.
@@ -70,11 +68,13 @@ HARMLESS_RESTART_CODES: Final = (0, NotFoundError.exit_code, ConflictError.exit_
 MemberCommands = Iterator[tuple[MemberRow, Callable[[], int]]]
 
 
-def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]) -> int:
+def run_on_all(
+    args: list[str], run: RunOnMember, command_names: Collection[str], client: Client | None = None
+) -> int:
     """Run a command on all hosts and return the highest exit code.
 
     `run` is called with a member ID followed by the command's arguments. `command_names` lists the
-    commands that apply to a single host.
+    commands that apply to a single host. `client` is that of a fleet, if one is selected.
     """
     command_line = " ".join(args)
     if not matches_command(args, command_names):
@@ -92,14 +92,15 @@ def run_on_all(args: list[str], run: RunOnMember, command_names: Collection[str]
     if "-h" in args or "--help" in args:
         return run(["", *args])  # Showing the help needs no member ID.
     as_json = "--json" in args
-    ring_members = list_members(find_root_option(args))
+    client = client or TokenClient(find_root_option(args), host="")
+    ring_members = list_members(client)
     has_format = any(arg.startswith("--format") for arg in args)
     if args[:2] == ["svc", "status"] and not as_json and not has_format:
         return show_combined_status(ring_members, args, run)
     if matches_command(args, READ_ONLY_COMMANDS):
         commands = run_in_parallel(ring_members, args, run)
     elif matches_command(args, ["svc restart"]):
-        leaders = find_leaders(args)  # A leader that goes last hands over only once.
+        leaders = find_leaders(client, args)  # A leader that goes last hands over only once.
         in_order = sorted(ring_members, key=lambda member: member.member in leaders)
         commands = restart_in_turns(in_order, args, run)
     else:
@@ -217,18 +218,14 @@ def find_root_option(args: list[str]) -> str | None:
     return None
 
 
-def query[Reply](root: str | None, request: Request[Reply]) -> Reply:
-    """Send a request to the supervisor that the CLI is connected to."""
-    path = Settings(root=Root.choose(root, os.environ)).control_socket
-    return request.read_reply(
-        run_on_host("", to_plain(request), path, os.environ, say, lambda _part: None)
-    )
+def query[Reply](client: Client, request: Request[Reply]) -> Reply:
+    return request.read_reply(client.call(to_plain(request), say, lambda _part: None))
 
 
-def find_leaders(args: list[str]) -> set[str]:
+def find_leaders(client: Client, args: list[str]) -> set[str]:
     """Return the member IDs of the leaders of the services that a command line names."""
     try:
-        elections = query(find_root_option(args), ListElections()).groups
+        elections = query(client, ListElections()).groups
     except SteadError:
         return set()  # Any order is safe.
     names = {part for arg in args[2:] for part in arg.split("/")}  # An argument may be an ident.
@@ -239,14 +236,14 @@ def find_leaders(args: list[str]) -> set[str]:
     }
 
 
-def list_members(root: str | None) -> list[MemberRow]:
+def list_members(client: Client) -> list[MemberRow]:
     """Return the members that have not departed, ordered by name.
 
     The member that the CLI is connected to comes last, because it relays the command to the others.
     This matters for commands such as `sup term`.
     """
     rows, omitted = complete_member_list(
-        query(root, ListMembers()), lambda: query(root, GetRingStatus())
+        query(client, ListMembers()), lambda: query(client, GetRingStatus())
     )
     if omitted:
         say(

@@ -10,13 +10,13 @@ import click
 from hart.config.secret_names import generate_secret
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows, warn
-from steadlib.cli.invocation import get_relay, get_remote_host
+from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
 from steadlib.cli.questions import confirm
 from steadlib.errors import UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.cli.backing_services.passwords import store_secret
-from supervisor.cli.options import send
+from supervisor.cli.options import choose_client, send
 from supervisor.cli.rings.ring_key import wait_option
 from supervisor.features.certificates.messages import RenewCertificates
 from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret
@@ -57,7 +57,7 @@ def expel(
 
     Example:  stead ring expel web3 --rotate
     """
-    uses_token = bool(get_remote_host()) and get_relay() is None  # A relay logs in over SSH.
+    uses_token = bool(get_remote_host()) and not choose_client(root).has_logins
     loses_own_token = uses_token and not keep_tokens
     if rotate and loses_own_token:
         raise UsageError(

@@ -27,7 +27,6 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from steadlib.cli.invocation import get_relay
 from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError, UsageError
 from steadlib.http.certificate import build_certificate_error
 from steadlib.http.connection import create_connection
@@ -109,9 +108,6 @@ def run_on_host(
     the local supervisor, which forwards the command unless STEAD_SUP_URL names a different
     supervisor. `say` receives progress messages, and `on_part` the parts of a streamed result.
     """
-    if relay := get_relay():
-        client.check_request_size(encode(dict(request)))
-        return relay(target, request, say, on_part)
     token = environ.get(TOKEN_VARIABLE, "").strip()
     is_url = "://" in target
     url = target if is_url else environ.get(URL_VARIABLE, "")

@@ -4,14 +4,15 @@ import os
 from contextlib import nullcontext
 from unittest.mock import patch
 
+import click
 import pytest
 
 from depot.client.command_options import create_depot_client
-from depot.client.default_depot import DefaultDepot, use_default_depot
 from stead.cli.fleet_commands import CommandLine, find_scope
 from stead.cli.fleet_selection import run_for_fleet
 from stead.fleet.cli import routing
 from steadlib.cli.console import hint_rewriters
+from steadlib.cli.invocation import DepotAccess, Invocation
 from tests.support.errors import raises_error
 
 FILE = """
@@ -28,7 +29,7 @@ def route(tmp_path, monkeypatch):
 
     def connect_supervisors(fleet, *_, is_per_host):
         connections.append((fleet.name, "host" if is_per_host else "ring"))
-        return nullcontext([])
+        return nullcontext(routing.Route())
 
     def connect_depot(fleet, **_):
         connections.append((fleet.name, "depot"))
@@ -37,7 +38,7 @@ def route(tmp_path, monkeypatch):
     def run(line, *variables):
         environ = dict(variable.partition("=")[::2] for variable in variables if variable)
         with patch.dict(os.environ, environ, clear=True):
-            run_for_fleet(line.split(), lambda _: 0, lambda _: 0)
+            run_for_fleet(line.split(), lambda *_: 0, lambda _: 0)
         return connections.pop() if connections else None
 
     (tmp_path / ".git").mkdir()
@@ -122,6 +123,7 @@ def test_a_local_supervisor_takes_precedence():
 
 
 def test_the_fleets_token_goes_to_no_other_depot():
-    with use_default_depot(DefaultDepot("https://127.0.0.1:1", "secret")):
+    invocation = Invocation(depot=DepotAccess("https://127.0.0.1:1", "secret"))
+    with click.Context(click.Command("upload"), obj=invocation):
         assert create_depot_client(None, None).has_token
         assert not create_depot_client("https://127.0.0.1:2", None).has_token

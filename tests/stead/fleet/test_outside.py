@@ -229,9 +229,9 @@ def test_the_load_balancer_of_a_stack_must_accept_connections(internet):
     status = FleetStatus(groups=[], undeclared=[], history=[], entrances=entrances)
     internet.serve(ELSEWHERE, ["http"])
 
-    assert [problem.level for problem in add_visits(status).problems] == ["failed"]
+    assert [problem.level for problem in add_visits(status, has_logins=True).problems] == ["failed"]
     internet.serve(ELSEWHERE, ["https"])
-    assert add_visits(status).problems == []
+    assert add_visits(status, has_logins=True).problems == []
 
 
 @pytest.mark.parametrize("has_logins", [True, False])

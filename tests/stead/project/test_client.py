@@ -15,7 +15,7 @@ from stead.hosts.connection import Agent
 from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, WriteFile
 from stead.hosts.protocol import Operation
 from stead.project import cli
-from stead.project.agent.main import MODULES, load_handlers
+from stead.project.agent.main import iter_operations, load_handlers
 from steadlib.errors import FormatError, NotFoundError, StorageError
 
 # This script imports modules in a simulated macOS. It removes the Linux-only APIs, and blocks the
@@ -88,7 +88,7 @@ def test_agent_exits_after_idle_timeout() -> None:
 
 
 def test_each_operation_has_handler_with_matching_return_type() -> None:
-    tables = [load_handlers(module) for module in MODULES]  # This defines all operations.
+    tables = list(map(load_handlers, iter_operations()))  # This defines all operations.
     replies = {
         operation.wire_name(): operation.reply_type() for operation in Operation.__subclasses__()
     }

@@ -9,6 +9,7 @@ import stead
 from hart.root import Root
 from steadlib.errors import ErrorCode
 from supervisor.base.control import client
+from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet.all_hosts import list_members
 from supervisor.cli.services import svc
 from supervisor.holder.main import acquire_lock
@@ -85,10 +86,10 @@ def test_load_waits_only_briefly_for_a_stopped_supervisor(root, supervisor):
 def test_on_all_reports_a_starting_supervisor(root, token, monkeypatch):
     monkeypatch.setenv("STEAD_SUP_TOKEN", token)
     with raises_error(ErrorCode.SUPERVISOR_RESTARTING, thing=f"supervisor of {root.path}"):
-        list_members(str(root.path))
+        list_members(TokenClient(str(root.path), ""))
 
 
 def test_on_all_names_no_host_if_the_supervisor_is_stopped(root, monkeypatch):
     monkeypatch.setenv("STEAD_SUP_TOKEN", "stead-sup_x")
     with raises_error("unavailable", thing="--on all"):
-        list_members(str(root.path))
+        list_members(TokenClient(str(root.path), ""))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping, Sequence
+from functools import partial
 from secrets import token_hex
 from typing import Final
 
@@ -18,6 +19,7 @@ from steadlib.errors import UsageError
 from steadlib.limits import TRUST_MAX
 from supervisor.base import clock
 from supervisor.cli.configuration.config_secret import read_secret
+from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.cli.options import send
 from supervisor.features.certificates.cli.sealing import (
     build_sealed_fields,
@@ -120,7 +122,7 @@ def set_authority(
         )
         return
     if address == INTERNAL_CA:
-        result = send(root, create_internal_authority(root, group, hosts, renew))
+        result = send(root, create_internal_authority(partial(send, root), group, hosts, renew))
         message = (
             f"created a private CA for {result.group}; to get the root certificate for browsers "
             f"and clients: stead certificate root {result.group}"
@@ -138,7 +140,7 @@ def set_authority(
         trusted_pem = read_argument_bytes(trust, limit=TRUST_MAX).decode(errors="replace")
     binding, command_line = _read_account_binding(group, address, eab_kid, eab_key)
     secret_fields = build_sealed_fields(
-        root,
+        partial(send, root),
         group,
         ACCOUNT_SECRET,
         lambda: json.dumps({"seed": token_hex(16), **binding}),
@@ -187,7 +189,7 @@ def _read_account_binding(
 
 
 def create_internal_authority(
-    root: str | None, group: str, hosts: str | None, renew: Sequence[str]
+    send_request: SendRequest, group: str, hosts: str | None, renew: Sequence[str]
 ) -> SetAuthority:
     """Build the request for a new private CA whose key only the group's hosts can read."""
     pem = import_pem_module()
@@ -195,7 +197,7 @@ def create_internal_authority(
     certificate = pem.create_root_certificate(group, key, clock.wall()).decode()
     text = json.dumps({"key": key.decode(), "certificate": certificate, "seed": token_hex(16)})
     secret_fields = build_sealed_fields(
-        root,
+        send_request,
         group,
         ACCOUNT_SECRET,
         lambda: text,
@@ -273,7 +275,7 @@ def set_dns_provider(
     if key:
         command += ["--key", key]
     secret_fields = build_sealed_fields(
-        root,
+        partial(send, root),
         group,
         DNS_SECRET,
         lambda: json.dumps(settings),

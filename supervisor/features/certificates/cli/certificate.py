@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
@@ -96,7 +97,7 @@ def add(
     )
     command_line = f"stead certificate add {group} {names[0]} --chain {chain} --key {key}"
     fields = build_sealed_fields(
-        root,
+        partial(send, root),
         group,
         secret_name(normalize_domain_name(names[0])),
         certificate.to_json,

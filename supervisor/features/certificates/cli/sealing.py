@@ -15,6 +15,7 @@ import click
 from steadlib.about import advise_extra
 from steadlib.errors import UsageError
 from supervisor.cli.configuration.config_secret import build_secret_request
+from supervisor.cli.configuration.sealing import SendRequest
 
 for_option = click.option(
     "--for",
@@ -37,7 +38,7 @@ class SealedFields(TypedDict):
 
 
 def build_sealed_fields(
-    root: str | None,
+    send_request: SendRequest,
     group: str,
     key: str,
     get_secret: Callable[[], str],
@@ -51,7 +52,12 @@ def build_sealed_fields(
     hosts.
     """
     request = build_secret_request(
-        root, group, key, get_secret, hosts.split(",") if hosts else (), command_line=command_line
+        send_request,
+        group,
+        key,
+        get_secret,
+        hosts.split(",") if hosts else (),
+        command_line=command_line,
     )
     return {"group": request.group, "key": key, "body": request.body, "revision": request.revision}
 

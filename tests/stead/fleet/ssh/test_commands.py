@@ -1,5 +1,6 @@
 """Commands in the directory of a fleet file."""
 
+import click
 import pytest
 
 from depot.client.command_options import create_depot_client
@@ -7,10 +8,14 @@ from stead.fleet.cli.routing import connect_depot
 from stead.fleet.cli.services import choose_process
 from stead.fleet.destination import read_fleet
 from stead.fleet.selector import Selector
+from stead.fleet.ssh.client import SshClient
 from stead.fleet.ssh.commands import list_service_hosts
 from stead.fleet.ssh.connections import Connections
 from stead.hosts.preflight import OUTPUT_PREFIX
 from stead.hosts.ssh import Ssh
+from steadlib.cli.invocation import Invocation
+from steadlib.errors import LimitError
+from steadlib.limits import CONTROL_FRAME_MAX
 
 
 def read(tmp_path, text):
@@ -18,10 +23,35 @@ def read(tmp_path, text):
     return read_fleet(Selector(str(tmp_path / "fleet.toml")))
 
 
+def run_with(depot):
+    return click.Context(click.Command("upload"), obj=Invocation(depot=depot))
+
+
+@pytest.mark.parametrize(("own_port", "has_token"), [(1, True), (2, False)])
+def test_a_named_fleet_overrides_the_users_depot_but_gets_only_its_own_token(
+    tmp_path, monkeypatch, own_port, has_token
+):
+    monkeypatch.setenv("STEAD_TOKEN", "mine")
+    monkeypatch.setenv("STEAD_DEPOT_URL", f"https://127.0.0.1:{own_port}")
+    fleet = read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"')
+    with connect_depot(fleet, is_explicit=True) as depot, run_with(depot):
+        client = create_depot_client(None, None)
+    assert (client.url, client.has_token) == ("https://127.0.0.1:1", has_token)
+
+
+def test_no_host_gets_an_oversized_request(tmp_path, monkeypatch):
+    monkeypatch.setattr(Connections, "log_in", lambda *_: pytest.fail("it has logged in"))
+    fleet = read(tmp_path, 'fleet.name = "shop"\n[hosts]\n"me@a" = []')
+    request = {"command": "config apply", "body": bytes(CONTROL_FRAME_MAX)}
+    with Connections(fleet) as connections, pytest.raises(LimitError):
+        SshClient(connections).call(request, print, print)
+
+
 @pytest.mark.parametrize("variable", ["STEAD_TOKEN", "HAB_AUTH_TOKEN"])
 def test_a_cloned_file_does_not_receive_the_users_token(tmp_path, monkeypatch, variable):
     monkeypatch.setenv(variable, "mine")
-    with connect_depot(read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"'), is_explicit=False):
+    fleet = read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"')
+    with connect_depot(fleet, is_explicit=False) as depot, run_with(depot):
         assert not create_depot_client(None, None).has_token
         assert create_depot_client(None, "explicit").has_token
         assert create_depot_client("https://127.0.0.1:1", None).has_token

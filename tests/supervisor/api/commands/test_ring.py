@@ -21,6 +21,7 @@ from steadlib.wire import encode
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import run_handler
 from supervisor.base import clock
+from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet import all_hosts
 from supervisor.cli.rings.ring import format_ring_status, ring_members
 from supervisor.gossip.keys import key_rotation
@@ -274,13 +275,19 @@ async def test_cli_lists_dead_members_even_if_the_member_list_is_truncated(
         lambda _, request: request.read_reply(responses[request.command_name()]),
     )
     monkeypatch.setattr(
-        "supervisor.cli.fleet.all_hosts.run_on_host",
+        "supervisor.ring.remote_commands.client.run_on_host",
         lambda _, request, *__: responses[request["command"]],
     )
     names = sorted(member.announcement.name for member in host.ring.members)
     output = CliRunner().invoke(ring_members, ["--json"])
     assert ([row["name"] for row in json.loads(output.stdout)], output.stderr) == (names, "")
-    assert sorted(row.name for row in all_hosts.list_members(str(host.settings.root.path))) == names
+    assert (
+        sorted(
+            row.name
+            for row in all_hosts.list_members(TokenClient(str(host.settings.root.path), ""))
+        )
+        == names
+    )
 
 
 # --- joining

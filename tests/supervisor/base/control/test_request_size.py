@@ -2,7 +2,6 @@
 
 import pytest
 
-from steadlib.cli.invocation import use_relay
 from steadlib.errors import LimitError
 from steadlib.limits import CONTROL_FRAME_MAX
 from supervisor.base.control.client import check_request_size, ignore, send_raw
@@ -34,8 +33,3 @@ def test_another_host_gets_no_oversized_request(tmp_path, monkeypatch, target):
     environ = {client.TOKEN_VARIABLE: "token"}
     with pytest.raises(LimitError):
         client.run_on_host(target, REQUEST, tmp_path / "control.sock", environ, ignore, ignore)
-
-
-def test_the_ssh_relay_gets_no_oversized_request(tmp_path):
-    with use_relay("fleet.toml", fail_if_called), pytest.raises(LimitError):
-        client.run_on_host("h2", REQUEST, tmp_path / "control.sock", {}, ignore, ignore)
