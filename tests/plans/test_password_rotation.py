@@ -23,9 +23,12 @@ pytestmark = [
 ]
 # Each command writes on a new connection, and prints what must be the same for every request.
 REQUESTS = {
-    "postgresql": """PGPASSWORD=$PASSWORD psql -XAtwq -v ON_ERROR_STOP=1 -h $HOST -p $PORT -U $LOGIN $DATABASE <<END
-  DROP TABLE IF EXISTS t$$; CREATE TABLE t$$ ();
-  SELECT current_user, tableowner, current_setting('search_path') FROM pg_tables WHERE tablename = 't$$';
+    "postgresql": """export PGPASSWORD=$PASSWORD
+psql -XAtwq -v ON_ERROR_STOP=1 -h $HOST -p $PORT -U $LOGIN $DATABASE <<END
+  BEGIN; CREATE TABLE t$$ ();
+  SELECT current_user, tableowner, current_setting('search_path')
+    FROM pg_tables WHERE tablename = 't$$';
+  DROP TABLE t$$; COMMIT;
 END""",
     "mariadb": "MYSQL_PWD=$PASSWORD mariadb --no-defaults -N -h$HOST -P$PORT -u$LOGIN $DATABASE "
     "-e 'CREATE OR REPLACE TABLE t (id INT); SELECT CURRENT_USER()'",

@@ -11,7 +11,7 @@ from subprocess import CompletedProcess
 
 import pytest
 
-from steadlib.errors import EXIT_DIFFERS, ServiceError
+from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError
 from steadlib.version import VERSION
 from tests.support.released.fleet import (
     GOOD_FILE,
@@ -24,6 +24,7 @@ from tests.support.released.fleet import (
 from tests.support.released.locked_hosts import CURRENT, Installations
 from tests.support.released.releases import PREVIOUS, TOO_OLD
 from tests.support.released.stored import matches
+from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -111,6 +112,45 @@ def test_the_previous_command_line_changes_a_partly_upgraded_fleet(fleet: Fleet)
 
     assert {lines[-1] for lines in read_web_starts(fleet).values()} == {"changed 1024"}
     assert read_databases(fleet) == databases
+
+
+def read_passwords(fleet: Fleet) -> set[str]:
+    return {starts[-1].split()[-1] for _, _, starts in fleet.read_instances().values()}
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+@pytest.mark.parametrize("fleet", [PREVIOUS], indirect=True)
+def test_a_secret_keeps_its_value_and_is_rotated_once_all_hosts_are_upgraded(
+    fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_locked: bool
+) -> None:
+    if is_locked:
+        operators = OperatorAccounts(tmp_path / "people", monkeypatch)
+        fleet.machines["h1"].run("ring", "lock", operators.write_file("ann"))
+    fleet.apply(GOOD_FILE, "--yes")
+    fleet.apply(GOOD_FILE, "--yes", "--rotate=login")  # The previous release overwrites the value.
+    until_matching(fleet)
+    (password,) = read_passwords(fleet)
+
+    upgrade_without_restarts(fleet, "h1", "h2")
+    for name in ("h1", "h3"):  # The command's own host is upgraded, or is not.
+        options = {"on": name, "client": CURRENT, "code": ConflictError.exit_code}
+        fleet.apply(GOOD_FILE, "--yes", "--rotate=login", **options)
+    upgrade_without_restarts(fleet, "h3")
+    instances = fleet.read_instances()
+    fleet.apply(GOOD_FILE, "--yes")
+    assert (fleet.read_instances(), read_passwords(fleet)) == (instances, {password})
+
+    fleet.apply(GOOD_FILE, "--yes", "--rotate=login")
+    (new_password,) = read_passwords(fleet)
+    assert new_password != password
+
+    fleet.machines["h3"].switch(PREVIOUS)
+    until(
+        "the previous release refuses the document",
+        lambda: "newer version" in json.dumps(fleet.read_status()),
+        interval_s=0.5,
+    )
+    assert read_passwords(fleet) == {new_password}
 
 
 def test_reverting_the_rejected_change_restarts_nothing(fleet: Fleet) -> None:

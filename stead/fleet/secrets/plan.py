@@ -102,7 +102,8 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
     removals = plan_removals(inputs, access, replaced)
     parts: list[Planned[Action]] = [readers, values, aws_access, rotations, removals]
     summary = combine(parts)
-    admission_obstacles = rotation.check_admissions(inputs, _list_closing_groups(summary.actions))
+    closing_groups = _list_closing_groups(inputs, summary.actions)
+    admission_obstacles = rotation.check_admissions(inputs, closing_groups)
     return SecretPlan(
         inputs=inputs,
         unused_values=tuple(
@@ -141,12 +142,13 @@ def _list_replaced_keys(
     return {group: frozenset(names) for group, names in by_group.items()}
 
 
-def _list_closing_groups(actions: Iterable[Action]) -> set[str]:
-    """Return the groups that stop admitting some AWS instances."""
+def _list_closing_groups(inputs: Inputs, actions: Iterable[Action]) -> set[str]:
+    """Return the groups whose present reader rules admit instances that lose their access."""
     return {
         action.group
         for action in actions
         if isinstance(action, DeleteRules | RemoveInstances | WriteRules) and action.step.is_removal
+        if inputs.state.get_group(action.group).rules
     }
 
 

@@ -77,7 +77,7 @@ def plan_returns(inputs: Inputs) -> Iterator[Step]:
 
 
 def check_admissions(inputs: Inputs, groups: Collection[str]) -> tuple[ConflictError, ...]:
-    """Refuse to rotate in `groups`, whose AWS readers lose their access only after this apply."""
+    """Refuse to rotate in `groups`, whose rules would pass the new value to former AWS readers."""
     return tuple(
         ConflictError(
             f"secret {name}",

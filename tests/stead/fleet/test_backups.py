@@ -15,7 +15,14 @@ from stead.fleet.packages.releases import Releases
 from stead.fleet.ring import RingState
 from stead.fleet.steps import Step
 from stead.hosts.backups import local_keys
-from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    FormatError,
+    ServiceError,
+    UnavailableError,
+    UsageError,
+)
 from supervisor.features.fleet.core.declaration import Declaration
 from supervisor.features.fleet.core.needs import PackageNeeds
 from supervisor.features.fleet.data.backups import read_location
@@ -29,6 +36,7 @@ from tests.support.sim.fleet.data_worker import (
     list_data,
 )
 from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
+from tests.support.sim.fleet.service import WRONG_PASSWORD
 
 pytestmark = pytest.mark.simulation
 fleet, environ = fleet_files.fleet, fleet_files.environ
@@ -110,6 +118,38 @@ def test_a_replaced_host_gets_the_generated_secret_and_the_data_back(fleet, work
 
     assert replacement.process("db").config["password"] == password
     assert list_data(replacement, "db") == {"1"}
+
+
+@pytest.mark.parametrize("code", [0, ServiceError.exit_code], ids=["rotated", "rolled back"])
+def test_a_backup_has_the_version_of_a_secret_that_is_in_use(fleet, worker, environ, code):
+    text = start_with_data(fleet)
+    environ["STEAD_SECRET_PASSWORD"] = WRONG_PASSWORD if code else "rotated"
+    apply(fleet, text, "--yes", "--rotate=password", code=code)
+    del environ["STEAD_SECRET_PASSWORD"]
+    password = fleet.hosts[1].process("db").config["password"]
+    fleet.wait(60)
+    fleet.lose_host(fleet.hosts[1])
+    replacement = fleet.add_host()
+    fleet.wait(60)
+
+    apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
+
+    assert replacement.process("db").config["password"] == password
+
+
+def test_the_access_to_the_backups_is_rotated_under_a_new_name(fleet, worker):
+    text, host = start_with_data(fleet), fleet.hosts[1].internals
+    before = host.parts[DataKeeper].read_declaration().backups
+
+    assert (
+        "rotate secret backup_access"
+        in apply(fleet, text, "--yes", "--rotate=backup_access").stdout
+    )
+
+    after = host.parts[DataKeeper].read_declaration().backups
+    assert after.access_name != before.access_name
+    assert read_location(host, after, "db") == read_location(host, before, "db")
+    apply(fleet, text, "--dry-run")
 
 
 def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(

@@ -464,7 +464,7 @@ def test_a_bad_setting_that_comes_with_a_move_never_reaches_the_old_hosts(fleet)
     assert new.serves(word="good")
 
 
-def test_a_secret_is_not_rotated_while_a_held_group_has_its_former_key(fleet):
+def test_a_held_group_with_its_former_key_keeps_the_same_value_as_the_others(fleet):
     def build(key, config):
         keys = f'["db.default:password", "web.default:{key}"]'
         secret = f"[secret.shared]\nkeys = {keys}\ngenerate = true\n"
@@ -472,9 +472,10 @@ def test_a_secret_is_not_rotated_while_a_held_group_has_its_former_key(fleet):
 
     apply(fleet, build("password", ""), "--yes")
     apply(fleet, build("token", "crash = true"), "--yes", code=11)
-    count = len(fleet.processes)
-    apply(fleet, build("token", "crash = true"), "--yes", "--rotate", "shared", code=6)
-    assert len(fleet.processes) == count
+    password = fleet.hosts[0].process("db").config["password"]
+    apply(fleet, build("token", "crash = true"), "--yes", "--rotate", "shared", code=11)
+    running = (item for item in fleet.processes if item.ended_at is None)
+    assert {item.config["password"] for item in running} == {password}
 
 
 def test_the_wait_lets_a_fix_reach_a_service_that_keeps_crashing(fleet):

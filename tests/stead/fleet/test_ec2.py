@@ -18,6 +18,7 @@ from tests.support.sim.fleet.fleet_files import (
     apply,
     create_token,
     environ,
+    find_secret,
     get_password,
     plan,
     read_declared_secret,
@@ -412,7 +413,14 @@ def test_a_rotation_drops_an_admitted_key_that_is_no_member(fleet):
     body = secret.with_admitted([*secret.list_admitted(), spare]).encode_body()
     db._run(ring.put(sealed.record_key(*location), body, expect=None))
     apply(fleet, FILE, "--yes", "--rotate", "shared")
-    assert spare not in sealed.get_stored_secret(ring.records, *location).readers
+    assert spare not in find_secret(db, *location).readers
+
+
+@with_rules
+def test_a_rotation_waits_until_the_rules_admit_only_the_remaining_roles(fleet):
+    start(fleet)
+    apply(fleet, FILE.replace('roles = ["db"]', 'roles = ["db", "web"]'), "--yes")
+    refuse(fleet, FILE, 6, "--yes", "--rotate", "shared")
 
 
 def test_damaged_objects_do_not_keep_an_instance_from_a_serving_ring(fleet):

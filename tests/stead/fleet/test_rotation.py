@@ -2,7 +2,9 @@
 
 import pytest
 
+from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.features.fleet.secrets.messages import hash_value
+from supervisor.features.notifications import stored_webhook
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.gossip.keys.identity import seal_for
 from supervisor.model.secrets import sealed
@@ -18,6 +20,7 @@ from tests.support.sim.fleet.fleet_files import (
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import lock, people
+from tests.support.sim.fleet.service import CONFIG, CRASH, WRONG_PASSWORD
 
 __all__ = ["environ", "fleet", "people"]  # Fixtures.
 
@@ -134,7 +137,8 @@ def test_a_server_with_a_second_password_drops_the_old_one_last(fleet, environ):
 
 def test_a_single_key_without_a_service_is_rotated(fleet, environ, monkeypatch):
     urls = []  # Nothing is sent.
-    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda _, hook: urls.append(hook.url))
+    monkeypatch.setattr(StoredWebhook, "_set_webhook", lambda *_: None)
+    monkeypatch.setattr(stored_webhook, "Webhook", lambda url, *_, **__: urls.append(url))
     for url in ("http://127.0.0.1/old", "http://127.0.0.1/new"):
         environ["STEAD_SECRET_ALERTS"] = url
         apply(fleet, FILE + "fleet.alerts = true", "--rotate=alerts", "--yes")
@@ -211,3 +215,77 @@ def test_a_variable_with_another_value_is_refused_until_a_rotation(fleet, enviro
     apply(fleet, FILE, "--yes", "--rotate", "shared")
     assert get_password(fleet) == "replacement"
     apply(fleet, FILE, "--dry-run")
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_value_that_fails_is_rolled_back_in_all_groups(people, fleet, environ, is_locked):
+    fleet.publish("t/db/2", {"config/service.json": CONFIG.replace(CRASH, "false")})
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    text = FILE.replace('roles = ["web"] }', 'roles = ["web"], binds = ["db:db.default"] }')
+    apply(fleet, text, "--yes")
+    password = get_password(fleet)
+    environ["STEAD_SECRET_SHARED"] = WRONG_PASSWORD
+
+    apply(fleet, text, "--yes", "--rotate=shared", code=11)
+
+    assert get_password(fleet) == password
+    environ["STEAD_SECRET_SHARED"] = "working"
+    apply(fleet, text, "--yes", "--rotate=shared")
+    assert get_password(fleet) == "working"
+
+
+def test_a_value_that_is_set_by_hand_after_a_rotation_stays(fleet):
+    apply(fleet, WEB, "--yes")
+    apply(fleet, WEB, "--yes", "--rotate=login")
+    set_password(fleet.hosts[1], "by-hand")
+    fleet.wait(60)
+
+    apply(fleet, WEB)
+
+    assert get_password(fleet) == "by-hand"
+    run(fleet.hosts[0], "fleet", "status", "--check")
+
+
+def test_a_key_that_returns_to_the_file_has_its_last_value(fleet):
+    apply(fleet, WEB, "--yes")
+    apply(fleet, WEB, "--yes", "--rotate=login")
+    password = get_password(fleet)
+    apply(fleet, WEB.replace("secret.login", "# secret.login"), "--yes")
+
+    apply(fleet, WEB, "--yes")
+
+    assert get_password(fleet) == password
+
+
+def test_another_reference_to_a_key_follows_its_rotation(fleet):
+    text = WEB + '[config."web.default"]\nword = { secret = "ring:web.default/password" }'
+    apply(fleet, text, "--yes")
+    apply(fleet, text, "--yes", "--rotate=login")
+    assert fleet.hosts[1].process().config["word"] == get_password(fleet)
+
+
+def test_the_exported_file_keeps_a_rotated_value(fleet):
+    apply(fleet, FILE, "--yes")
+    apply(fleet, FILE, "--yes", "--rotate=shared")
+    exported = run(fleet.hosts[0], "export", "--fleet")
+    assert "ring:" not in exported
+    apply(fleet, exported, "--dry-run")
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_values_that_nothing_needs_are_deleted(people, fleet, is_locked):
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    text = WEB.replace('roles = ["web"] }', 'roles = ["web"], update.min_healthy_time = "1s" }')
+    apply(fleet, text, "--yes")
+    for _ in range(RING_CONFIG_KEPT + 2):
+        apply(fleet, text, "--yes", "--rotate=login")
+    fleet.wait(30)
+
+    names = sealed.list_secret_names(fleet.hosts[0].internals.records, "web.default")
+
+    # A locked ring deletes them only when the next value is stored.
+    assert len(names) == RING_CONFIG_KEPT + is_locked
+    assert "password" not in names
+    apply(fleet, text, "--dry-run")

@@ -101,8 +101,9 @@ def build_server(kind: str, distribution: str) -> list[Path]:
             kind, program, "acme", options, lambda *args: run_build(*args, Reporter()).ident
         )
 
-    # The included plan has symlinks to the hooks and templates in plans/.
-    sources = [f"builder/runtimes/included/plans/{kind}", f"plans/{kind}"]
+    # An included plan may have symlinks to the hooks and templates in plans/.
+    directories = (f"builder/runtimes/included/plans/{kind}", f"plans/{kind}")
+    sources = [directory for directory in directories if (PROJECT / directory).exists()]
     return build_archives(f"{distribution}-{kind}", build_package, sources=sources)
 
 

@@ -467,10 +467,10 @@ async def change_readers(
 
 
 def _list_values(host: Host, group: str, key: str) -> list[str]:
-    """Return the names that a key stands for: all of its versions, if a feature manages them."""
-    if name_secret_in_use(host, group, key) == key:
-        return [key]
+    """Return the names that a key stands for. That of a feature may have only later versions."""
     names = sealed.list_secret_names(host.records, group)
+    if key in names or name_secret_in_use(host, group, key) == key:
+        return [key]
     return [name for name in names if split_name(name)[0] == key] or [key]
 
 

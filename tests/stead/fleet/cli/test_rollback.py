@@ -2,7 +2,7 @@
 
 import pytest
 
-from stead.fleet.cli.rollback import choose_target, with_hosts
+from stead.fleet.cli.rollback import choose_target, list_earlier_secrets, with_hosts
 from stead.fleet.fleet_file import parse_fleet_file
 from supervisor.features.fleet.core.state import Checkout, FleetRevision
 from tests.support.errors import raises_error
@@ -71,3 +71,15 @@ def test_a_rollback_leaves_the_role_of_a_lost_host_with_its_successor():
     hosts = {"spare": ["web", "db"]}
     present = parse_fleet_file({"hosts": hosts, "role": {"db": {}, "web": {}}}, "fleet.toml")
     assert with_hosts(earlier, present) == {"hosts": hosts}
+
+
+def test_a_rollback_undoes_the_last_rotation_and_a_second_one_the_previous():
+    key = "db.default:password"
+    history = build_history("a1 a1 a1 a1")
+    for revision, replaced_version in zip(history[1:], (0, 10, 20), strict=True):
+        revision.replaced_secrets = {key: replaced_version}
+
+    assert choose_target(history[:3], None, {key: 20}).revision == 2
+    assert list_earlier_secrets(history[:3], history[1]) == {key: 10}
+    assert choose_target(history, None, {key: 10}).revision == 1
+    assert list_earlier_secrets(history, history[0]) == {key: 0}

@@ -13,8 +13,10 @@ from stead.fleet.secrets.actions import CopiedValue
 from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.plan import plan_secrets
 from stead.fleet.secrets.rotation import list_next_readers
+from stead.fleet.secrets.versions import choose_secret_versions
 from steadlib.errors import DeniedError, UnavailableError
 from supervisor.features.fleet.core.declaration import Declaration
+from supervisor.features.fleet.core.document import FORMAT
 from supervisor.features.fleet.messages import FleetHost, FleetState
 from supervisor.features.fleet.planning_messages import GroupFacts, RingFacts, SecretFacts
 
@@ -39,7 +41,17 @@ def stored(readers, **fields):
     )
 
 
-def build_inputs(text, secrets=None, *, before="", down="", sockets="a", config="", **options):
+def build_inputs(
+    text,
+    secrets=None,
+    *,
+    before="",
+    down="",
+    sockets="a",
+    config="",
+    earlier_versions=None,
+    **options,
+):
     """Return the inputs for a ring of the hosts a to d, to which `before` has been applied."""
     members = {
         name: FleetHost(name=name, member_id=name, is_reachable=name not in down, is_supported=True)
@@ -53,13 +65,16 @@ def build_inputs(text, secrets=None, *, before="", down="", sockets="a", config=
     )
     declaration = Declaration()
     for source in filter(None, (before, text)):
-        published = FleetState(ring="", revision=1, declaration=declaration, history=[], hosts=[])
+        published = FleetState(
+            ring="", revision=1, declaration=declaration, history=[], hosts=[], format=FORMAT
+        )
         state = RingState(published, facts, members)
         fleet = parse_fleet_file(tomllib.loads(source), "-")
         declaration = build_declaration(fleet, state, HostSetup())
-    return Inputs(
+    inputs = Inputs(
         fleet=fleet, declaration=declaration, state=state, sockets=frozenset(sockets), **options
     )
+    return replace(inputs, fleet=choose_secret_versions(inputs, earlier_versions or {}))
 
 
 def plan(*arguments, **options):
@@ -87,11 +102,12 @@ def test_no_value_is_generated_over_plain_text():
     assert not store.value.may_generate
 
 
-def test_the_leftover_of_an_interrupted_command_is_replaced():
+def test_the_leftover_of_an_interrupted_command_is_abandoned():
     (store,) = plan(
         write_file(SHARED), {DB: {"password": stored("c", is_used=False)}}
     ).unused_values
-    assert [item.key.group for item in store.destinations] == [WEB, DB]
+    names = {item.key.group: item.key.stored_name for item in store.destinations}
+    assert names == {WEB: "password", DB: "password.v2000"}
 
 
 def test_a_declared_key_is_in_use_before_any_configuration_refers_to_it():
@@ -117,18 +133,19 @@ def plan_loss(secrets, text, **options):
     return plan(text, keys, before=write_file(secrets), down="b", **options)
 
 
-def test_a_lost_key_is_copied_from_another_key_after_the_publication():
+def test_a_lost_key_is_copied_from_another_key_under_a_new_name():
     result = plan_loss(SHARED, write_file(SHARED, db="c"))
-    (store,) = result.follow_ups
+    (store,) = result.unused_values
+    assert [item.key.stored_name for item in store.destinations] == ["password.v2000"]
     assert (store.value.source.group, store.value.reader) == (WEB, "a")
     assert not store.step.is_removal
-    assert (result.unused_values, result.obstacles) == ((), ())
+    assert (result.follow_ups, result.obstacles) == ((), ())
 
 
 def test_a_key_is_not_copied_by_a_lost_host_whose_login_is_still_known():
     keys = {DB: {"password": stored("b")}, WEB: {"password": stored("bd")}}
     text, before = write_file(SHARED, web="d", db="c"), write_file(SHARED, web="d")
-    (store,) = plan(text, keys, before=before, down="b", sockets="bcd").follow_ups
+    (store,) = plan(text, keys, before=before, down="b", sockets="bcd").unused_values
     assert store.value.reader == "d"
 
 
@@ -139,7 +156,7 @@ def test_a_lost_key_that_a_token_cannot_copy_is_not_generated():
 
 def test_generating_a_lost_value_again_needs_confirmation():
     secrets = LOGIN.replace("web.", "db.")
-    (store,) = plan_loss(secrets, write_file(secrets, db="c")).follow_ups
+    (store,) = plan_loss(secrets, write_file(secrets, db="c")).unused_values
     assert store.value.may_generate
     assert store.step.is_removal
 
@@ -189,6 +206,28 @@ def test_the_next_value_omits_a_removed_host_and_keeps_one_that_was_added_by_han
     inputs = build_inputs(write_file(), secrets, before=write_file(web="ac"), down=down)
     (key,) = inputs.fleet.secret_keys
     assert list_next_readers(inputs, list_access(inputs)[WEB], key) == {"a", "d"}
+
+
+def test_a_lost_host_does_not_read_the_value_that_replaces_its_own():
+    result = plan_loss(SHARED, write_file(SHARED, db="c"), rotated_secrets=("login",))
+    (store,) = result.unused_values
+    assert {item.key.group: item.readers for item in store.destinations} == {DB: {"c"}, WEB: {"a"}}
+
+
+@pytest.mark.parametrize(
+    ("earlier", "steps"),
+    [
+        (stored("a", stamp=0.5), ["revert secret login"]),
+        (stored("a", stamp=0.5, is_exposed=True), []),
+        (stored("c", stamp=0.5), []),
+        (None, []),
+    ],
+    ids=["usable", "known to a removed host", "lost", "deleted"],
+)
+def test_a_rollback_returns_only_to_a_usable_value(earlier, steps):
+    secrets = {"password": stored("a"), **({"password.v1": earlier} if earlier else {})}
+    options = {"before": write_file(), "down": "c", "earlier_versions": {f"{WEB}:password": 1}}
+    assert list_steps(plan(write_file(), {WEB: secrets}, **options)) == steps
 
 
 def test_only_a_webhook_that_the_file_has_declared_is_removed():
