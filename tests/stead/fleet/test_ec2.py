@@ -18,8 +18,10 @@ from tests.support.sim.fleet.fleet_files import (
     apply,
     create_token,
     environ,
+    find_secret,
     get_password,
     plan,
+    read_declared_secret,
     refuse,
 )
 from tests.support.sim.fleet.instances import (
@@ -178,8 +180,8 @@ def test_instances_get_the_webhook_for_alerts(fleet, environ, monkeypatch):
     start(fleet)
     text = FILE.replace("[fleet]", "[fleet]\nalerts = true")
     apply(fleet, text, "--yes")
-    ring = await_in_service(launch(fleet, "web"), "web").internals.ring
-    assert sealed.read(ring.records, ring.identity.key, "stead.notifications/webhook") == url
+    instance = await_in_service(launch(fleet, "web"), "web")
+    assert read_declared_secret(instance, "stead.notifications", "webhook") == url
     assert tomllib.loads(run(fleet.hosts[0], "export", "--fleet"))["fleet"]["alerts"]
     apply(fleet, text, "--dry-run")
 
@@ -411,7 +413,14 @@ def test_a_rotation_drops_an_admitted_key_that_is_no_member(fleet):
     body = secret.with_admitted([*secret.list_admitted(), spare]).encode_body()
     db._run(ring.put(sealed.record_key(*location), body, expect=None))
     apply(fleet, FILE, "--yes", "--rotate", "shared")
-    assert spare not in sealed.get_stored_secret(ring.records, *location).readers
+    assert spare not in find_secret(db, *location).readers
+
+
+@with_rules
+def test_a_rotation_waits_until_the_rules_admit_only_the_remaining_roles(fleet):
+    start(fleet)
+    apply(fleet, FILE.replace('roles = ["db"]', 'roles = ["db", "web"]'), "--yes")
+    refuse(fleet, FILE, 6, "--yes", "--rotate", "shared")
 
 
 def test_damaged_objects_do_not_keep_an_instance_from_a_serving_ring(fleet):
