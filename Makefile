@@ -144,6 +144,7 @@ fleet-seeds: $(READY)
 	@$(BIN)/python -m tests.support.sim.fleet.seeds --count $(SEEDS) --jobs 2 --declared
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --pairs
+	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --steps
 
 MINUTES ?= 30
 soak: $(AWS)

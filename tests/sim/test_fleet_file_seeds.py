@@ -7,6 +7,7 @@ import pytest
 from hart.toml import loads
 from stead.fleet.aws_roles import AWS_KEYS
 from stead.fleet.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
+from stead.fleet.fleet_plan import FleetPlan
 from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.features.fleet.core.change import StepProgress
 from supervisor.features.fleet.declared_services import DeclaredServices
@@ -78,3 +79,23 @@ def test_each_rule_finds_its_planted_bug(rule, monkeypatch) -> None:
     monkeypatch.setattr(*PLANTED_BUGS[rule])
     errors = (run_seed(seed, has_faults=False)[0] for seed in range(10))
     assert any(getattr(error, "rule", None) is rule for error in errors)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 8))]
+)
+def test_a_command_that_is_killed_after_any_step_has_written_only_its_plan(seed) -> None:
+    assert describe_failure(seed, has_faults=True, kills_at_steps=True) == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hidden_action", ["add", "start"])
+def test_a_write_that_the_plan_has_not_shown_is_found(hidden_action, monkeypatch) -> None:
+    list_lines = FleetPlan.list_lines
+
+    def hide_lines(plan):
+        return [line for line in list_lines(plan) if line.action != hidden_action]
+
+    monkeypatch.setattr(FleetPlan, "list_lines", hide_lines)
+    error, _ = run_seed(0, has_faults=True, kills_at_steps=True)
+    assert error.rule is Rule.ONLY_THE_PLAN

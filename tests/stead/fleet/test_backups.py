@@ -471,7 +471,8 @@ def test_a_host_that_takes_over_backs_up_to_its_directory_at_once(fleet, worker,
     ],
 )
 def test_data_without_backups_is_a_risk_to_accept(ident, needs, count):
-    file = replace(build_file({"ident": ident}), needs={"web": PackageNeeds(release="", **needs)})
+    file = CompletedFleet.start_from(build_file({"ident": ident}))
+    file = replace(file, needs={"web": PackageNeeds(release="", **needs)})
     assert (
         len(
             [

@@ -67,6 +67,7 @@ class Rule(StrEnum):
     WHOLE_CHANGE = "whole change"
     WHOLE_FLEET = "whole fleet"
     OUTCOME = "outcome"
+    ONLY_THE_PLAN = "only the plan"
 
 
 class ViolationError(AssertionError):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from itertools import count
 from random import Random
 from typing import Any, Final
 from unittest.mock import patch
@@ -34,15 +35,12 @@ from tests.support.sim.fleet.file_generator import FileEditor, FleetFile
 from tests.support.sim.fleet.fleet import Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.locked_ring import lock
+from tests.support.sim.fleet.plan_checker import CommandKilled, PlanChecker
 
 PAIRS: Final = 5  # The number of pairs in a history without faults.
 REQUESTS_MAX: Final = 9  # A command is killed before or after one of its first requests.
 SETTLE_S: Final = 10.0  # The time in which removals follow a command's end.
 WEBHOOK: Final = {"STEAD_SECRET_ALERTS": "https://alerts.example.org/hook"}
-
-
-class CommandKilled(BaseException):
-    """The end of the command's process, which none of its handlers sees."""
 
 
 def pause(fleet: Fleet, rng: Random, longest_s: float) -> None:
@@ -95,10 +93,35 @@ class FileScenario:
         fleet.add_hosts(3)
         fleet.wait(5)
 
-    def run(self, *, has_reboot: bool = False) -> None:
+    def _maybe_lock(self) -> None:
         if self.rng.random() < 0.2:
             self.fleet.note("scenario", "locks the ring")
             lock(self.fleet.hosts[0], self._people)
+
+    def kill_after_each_step(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Kill the command of the first edit after one step, that of the next after two, and so on.
+
+        Each time, the next command must complete the edit.
+        """
+        self._maybe_lock()
+        checker, file = PlanChecker(self.fleet, monkeypatch), self._editor.create_file()
+        rotation: tuple[str, ...] = ()
+        for step_count in count(1):
+            checker.steps_to_live = step_count
+            with suppress(CommandKilled):
+                self._require_code(self._apply(file, *rotation), 0)
+            has_survived, checker.steps_to_live = bool(checker.steps_to_live), None
+            self._pause(10.0)
+            self._apply_successfully(file)
+            if has_survived:
+                return
+            file = self._editor.edit(file)
+            names = [name for name, service in file.services.items() if service.has_secret]
+            is_rotated = bool(names) and self.rng.random() < 0.5
+            rotation = ("--rotate", self.rng.choice(names)) if is_rotated else ()
+
+    def run(self, *, has_reboot: bool = False) -> None:
+        self._maybe_lock()
         file = self._editor.create_file()
         self._apply_successfully(file)
         if self._has_faults:

@@ -2,6 +2,7 @@
 
 python -m tests.support.sim.fleet.file_seeds --count 300 --jobs 2
 python -m tests.support.sim.fleet.file_seeds --pairs --count 100 --jobs 2
+python -m tests.support.sim.fleet.file_seeds --steps --count 300 --jobs 2
 python -m tests.support.sim.fleet.file_seeds --seed 17 --log
 """
 
@@ -30,7 +31,9 @@ ALL_KEYS_DIGITS: Final = (4, 7)
 REBOOT_DIGIT: Final = 3  # With faults, such a seed reboots a host during its change.
 
 
-def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str]]:
+def run_seed(
+    seed: int, *, has_faults: bool, kills_at_steps: bool = False
+) -> tuple[Exception | None, list[str]]:
     """Return the violation, if there is one, and the log."""
     with create_directory() as directory, pytest.MonkeyPatch.context() as monkeypatch:
         try:
@@ -42,25 +45,31 @@ def run_seed(seed: int, *, has_faults: bool) -> tuple[Exception | None, list[str
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")
                 uses_all_keys = seed % 10 in ALL_KEYS_DIGITS
-                FileScenario(
+                scenario = FileScenario(
                     fleet,
                     rng,
                     people,
                     monkeypatch,
                     has_faults=has_faults,
                     uses_all_keys=uses_all_keys,
-                ).run(has_reboot=seed % 10 == REBOOT_DIGIT)
+                )
+                if kills_at_steps:
+                    scenario.kill_after_each_step(monkeypatch)
+                else:
+                    scenario.run(has_reboot=seed % 10 == REBOOT_DIGIT)
         except Exception as failure:  # noqa: BLE001  Every failure must name its seed.
             return failure, fleet.log
     return None, fleet.log
 
 
-def describe_failure(seed: int, *, has_faults: bool) -> str:
+def describe_failure(seed: int, *, has_faults: bool, kills_at_steps: bool = False) -> str:
     """Return the report of a seed that fails, or "" if it passes."""
-    error, _ = run_seed(seed, has_faults=has_faults)
+    error, _ = run_seed(seed, has_faults=has_faults, kills_at_steps=kills_at_steps)
     if error is None:
         return ""
     summary, option = str(error).partition("\n")[0], "" if has_faults else " --pairs"
+    if kills_at_steps:
+        option += " --steps"
     return f"seed {seed}: {summary}\nreplay: python -m {MODULE}{option} --seed {seed} --log"
 
 
@@ -68,12 +77,13 @@ def main(arguments: list[str]) -> int:
     parser = seed_runner.create_parser(MODULE, "Apply random fleet files, with random faults.")
     parser.add_argument("--log", action="store_true", help="with --seed, print all journals")
     parser.add_argument("--pairs", action="store_true", help="apply five edits without faults")
+    parser.add_argument("--steps", action="store_true", help="kill the command after each step")
     options = parser.parse_args(arguments)
     gc.freeze()  # The imported modules would slow down every full collection.
-    has_faults = not options.pairs
+    mode = {"has_faults": not options.pairs, "kills_at_steps": options.steps}
     if options.seed is None:
-        return seed_runner.run_many(options, partial(describe_failure, has_faults=has_faults))
-    error, log = run_seed(options.seed, has_faults=has_faults)
+        return seed_runner.run_many(options, partial(describe_failure, **mode))
+    error, log = run_seed(options.seed, **mode)
     if options.log:
         print("\n".join(log))
     if error is not None:
