@@ -5,7 +5,6 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.keys.format import generate_signing_pair
-from stead.fleet.completed_fleet import FleetWithBackups
 from stead.fleet.packages import building, hook_values, sources
 from stead.fleet.packages.releases import BuildOptions, Promotion, ReleaseFinder
 from stead.fleet.packages.sources import Sources
@@ -41,7 +40,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     state = MagicMock()
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
-        FleetWithBackups.start_from(fleet),
+        fleet,
         MagicMock(),
         state,
         MagicMock(),
@@ -67,7 +66,7 @@ def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch,
     promotion = Promotion("staging", Records(builds=(staged,)), MagicMock(), [FIRST])
     options = BuildOptions(promotion=promotion)
     finder = ReleaseFinder(
-        FleetWithBackups.start_from(fleet),
+        fleet,
         ring,
         state,
         MagicMock(),
@@ -96,7 +95,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
     )
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
-        FleetWithBackups.start_from(fleet),
+        fleet,
         MagicMock(),
         state,
         site,
@@ -121,7 +120,7 @@ def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatc
     state.get_group.return_value.good_release = FIRST
     ring.send = lambda request: request.releases  # The depot lacks all of them.
     finder = ReleaseFinder(
-        FleetWithBackups.start_from(fleet),
+        fleet,
         ring,
         state,
         MagicMock(),
@@ -152,7 +151,7 @@ def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, 
     ring.send.return_value = []  # The depot has the release.
     fleet.origin = "shop"
     finder = ReleaseFinder(
-        FleetWithBackups.start_from(fleet),
+        fleet,
         ring,
         state,
         MagicMock(),

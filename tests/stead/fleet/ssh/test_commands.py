@@ -36,7 +36,7 @@ def test_a_named_fleet_overrides_the_users_depot_but_gets_only_its_own_token(
     fleet = read(tmp_path, 'fleet.depot = "https://127.0.0.1:1"')
     with connect_depot(fleet, is_explicit=True) as depot, run_with(depot):
         client = create_depot_client(None, None)
-    assert (client.url, client.has_token) == ("https://127.0.0.1:1", has_token)
+    assert (client.url, client.has_token) == ("https://127.0.0.1:1/v1", has_token)
 
 
 def test_no_host_gets_an_oversized_request(tmp_path, monkeypatch):
