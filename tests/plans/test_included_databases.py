@@ -196,7 +196,7 @@ def test_both_passwords_work_during_a_rotation(tmp_path, monkeypatch, kind):
                 lambda expected=expected: list_working_passwords() == expected,
                 interval_s=0.5,
             )
-        assert (host.service_status(kind)["pid"] == pid) == (kind == "mariadb")
+        assert host.service_status(kind)["pid"] == pid
 
 
 LOGIN_COMMANDS = {
