@@ -203,11 +203,22 @@ def _plan_publication(
 
 
 def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
-    """Keep the stored electors, readers and needs. That 0.4.0 had none is worth no revision."""
+    """Return the declaration for a plan without lines, which should publish no revision.
+
+    Stead 0.4.0 declared no electors, readers or needs. The version of a secret that has left the
+    file is dropped once the hosts have deleted its value. Neither is a reason for a revision.
+    """
     old = state.fleet.declaration
-    reader_roles = new.reader_roles if old.reader_roles else {}
+    former_versions = {
+        key: version for key, version in old.secret_versions.items() if key not in new.secret_names
+    }
     return replace(
-        new, electors=old.electors, reader_roles=reader_roles, needs=old.needs, choices=old.choices
+        new,
+        electors=old.electors,
+        reader_roles=new.reader_roles if old.reader_roles else {},
+        needs=old.needs,
+        choices=old.choices,
+        secret_versions=former_versions | new.secret_versions,
     )
 
 
