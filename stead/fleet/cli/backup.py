@@ -14,7 +14,8 @@ import click
 from msgspec.structs import replace
 
 from stead.fleet import placement
-from stead.fleet.ring import Ring, RingState
+from stead.fleet.ring import Ring
+from stead.fleet.ring_state import RingState
 from stead.hosts import running_jobs
 from stead.hosts.backups.restore_time import LATEST, describe_moment, parse_at
 from stead.hosts.confirmation import confirm_plan
@@ -140,7 +141,7 @@ def backup(
 
     Example:  stead backup --service db --test
     """
-    ring = Ring(root)
+    ring = Ring.choose(root)
     state = ring.fetch_state()
     services = choose_services(state, names)
     if lists:
@@ -247,7 +248,7 @@ def restore(
     if backup_id and at is not None:
         raise UsageError("--at", "cannot be combined with a backup's ID", next="omit one of them")
     moment = None if at is None else parse_at(at, clock.wall())
-    ring = Ring(root)
+    ring = Ring.choose(root)
     state = ring.fetch_state()
     name = choose_restored_service(state, service)
     host = choose_restoring_host(ring, state, name, backup_id, hostname)

@@ -17,18 +17,19 @@ from msgspec.structs import replace
 from hart.config.toml_edit import delete_value
 from hart.toml import loads
 from stead.environments import PRODUCTION
-from stead.fleet.apply import ApplyOptions
+from stead.fleet.apply_options import ApplyOptions
 from stead.fleet.cli.applying import apply_anywhere
+from stead.fleet.cli.connecting import choose_key_copy
 from stead.fleet.cli.routing import fetch_fleet_state
 from stead.fleet.cli.teardown import purge_option
 from stead.fleet.commits import find_clone, hash_text
 from stead.fleet.destination import select_fleet
 from stead.fleet.fleet_file import FleetFile, parse_fleet_file
 from stead.fleet.packages.releases import BuildOptions
+from stead.fleet.plan_prompt import has_terminal
 from stead.fleet.selector import Selector, selector_option
 from stead.fleet.ssh import expulsion, teardown
 from stead.fleet.ssh.connections import Connections
-from stead.fleet.steps import FLEET_WAIT_S, has_terminal
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
@@ -38,7 +39,7 @@ from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
 from steadlib.files import read_text, write_atomic
-from steadlib.limits import HOST_FILE_MAX
+from steadlib.limits import FLEET_WAIT_S, HOST_FILE_MAX
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.messages import FleetState
 
@@ -86,7 +87,7 @@ def remove_host(
         confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
         connections.choose_contact(fleet.ssh_hosts)
         if member_ids:
-            expulsion.update_key_copy(connections)
+            expulsion.update_key_copy(connections, choose_key_copy(fleet))
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
         teardown.end_jobs(jobs)
@@ -95,7 +96,7 @@ def remove_host(
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         connections.lock(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        expulsion.expel_members(connections, member_ids)
+        expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
         failures = [connections.failures[key] for key in entries if key in connections.failures]
         if purge and failures:
             raise joined(failures)

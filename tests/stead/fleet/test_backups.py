@@ -11,11 +11,19 @@ from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
 from stead.fleet.backups import keys
 from stead.fleet.backups.plan import plan_data_risks
+from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.packages.releases import Releases
-from stead.fleet.ring import RingState
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
+from stead.fleet.ring_state import RingState
 from stead.hosts.backups import local_keys
-from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    FormatError,
+    ServiceError,
+    UnavailableError,
+    UsageError,
+)
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.data.backups import read_location
@@ -29,6 +37,7 @@ from tests.support.sim.fleet.data_worker import (
     list_data,
 )
 from tests.support.sim.fleet.fleet_files import add_host, apply, plan, refuse
+from tests.support.sim.fleet.service import WRONG_PASSWORD
 
 pytestmark = pytest.mark.simulation
 fleet, environ = fleet_files.fleet, fleet_files.environ
@@ -112,6 +121,38 @@ def test_a_replaced_host_gets_the_generated_secret_and_the_data_back(fleet, work
     assert list_data(replacement, "db") == {"1"}
 
 
+@pytest.mark.parametrize("code", [0, ServiceError.exit_code], ids=["rotated", "rolled back"])
+def test_a_backup_has_the_version_of_a_secret_that_is_in_use(fleet, worker, environ, code):
+    text = start_with_data(fleet)
+    environ["STEAD_SECRET_PASSWORD"] = WRONG_PASSWORD if code else "rotated"
+    apply(fleet, text, "--yes", "--rotate=password", code=code)
+    del environ["STEAD_SECRET_PASSWORD"]
+    password = fleet.hosts[1].process("db").config["password"]
+    fleet.wait(60)
+    fleet.lose_host(fleet.hosts[1])
+    replacement = fleet.add_host()
+    fleet.wait(60)
+
+    apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
+
+    assert replacement.process("db").config["password"] == password
+
+
+def test_the_access_to_the_backups_is_rotated_under_a_new_name(fleet, worker):
+    text, host = start_with_data(fleet), fleet.hosts[1].internals
+    before = host.parts[DataKeeper].read_declaration().backups
+
+    assert (
+        "rotate secret backup_access"
+        in apply(fleet, text, "--yes", "--rotate=backup_access").stdout
+    )
+
+    after = host.parts[DataKeeper].read_declaration().backups
+    assert after.access_name != before.access_name
+    assert read_location(host, after, "db") == read_location(host, before, "db")
+    apply(fleet, text, "--dry-run")
+
+
 def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(
     fleet, worker, monkeypatch
 ):
@@ -121,9 +162,9 @@ def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(
     def build(*_):
         fleet.lose_host(fleet.hosts[1])
         fleet.wait(60)
-        return Releases(steps=(Step("build", "web", ""),))
+        return Releases(lines=(PlanLine("build", "web", ""),))
 
-    monkeypatch.setattr("stead.fleet.apply.find_releases", build)
+    monkeypatch.setattr("stead.fleet.planning.find_releases", build)
     apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
 
     assert list_data(replacement, "db") == {"1"}
@@ -430,8 +471,18 @@ def test_a_host_that_takes_over_backs_up_to_its_directory_at_once(fleet, worker,
     ],
 )
 def test_data_without_backups_is_a_risk_to_accept(ident, needs, count):
-    file = replace(build_file({"ident": ident}), needs={"web": PackageNeeds(release="", **needs)})
-    assert len([*plan_data_risks(file, Declaration(), RingState.build_empty(""))]) == count
+    file = CompletedFleet.start_from(build_file({"ident": ident}))
+    file = replace(file, needs={"web": PackageNeeds(release="", **needs)})
+    assert (
+        len(
+            [
+                *plan_data_risks(
+                    CompletedFleet.start_from(file), Declaration(), RingState.build_empty("")
+                )
+            ]
+        )
+        == count
+    )
 
 
 @pytest.mark.parametrize(

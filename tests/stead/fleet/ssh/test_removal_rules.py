@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stead.fleet.ssh.removal_rules import list_leaving_hosts
+from stead.fleet.leaving_hosts import list_leaving_hosts
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.state import Convergence, FleetService
 from supervisor.fleet.planning_messages import GroupFacts
