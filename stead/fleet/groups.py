@@ -138,7 +138,17 @@ def add_rounds(plan: GroupPlan, overlaps: Overlaps) -> GroupPlan:
             after=overlaps.servers.get(name, ()),
             is_hurried=name in overlaps.hurried_groups,
         )
-    return replace(plan, requests=requests, new_configs=new_configs)
+    steps = [_mention_rounds(step, overlaps) for step in plan.steps]
+    return replace(plan, steps=steps, requests=requests, new_configs=new_configs)
+
+
+def _mention_rounds(step: Step, overlaps: Overlaps) -> Step:
+    if step.action != "configure" or step.subject not in overlaps.interim_configs:
+        return step
+    remark = "it accepts both passwords until its clients have switched"
+    if step.subject in overlaps.servers:
+        remark = "it first uses an interim login, and therefore changes twice"
+    return replace(step, reason=f"{step.reason}; {remark}")
 
 
 def _find_edit(

@@ -378,6 +378,11 @@ def test_a_rotation_reaches_only_the_remaining_roles(fleet, operators):
     apply(fleet, FILE, "--yes", "--rotate", "shared")
     password = get_password(fleet)
     assert password != old_password
+    assert (
+        web.internals.ring.identity.key.public_key
+        not in find_secret(web, "db.default", "password").readers
+    )
+    fleet.wait(10)  # A remaining reader encrypts the old value again.
     assert list_readable(web) == {"web.default"}
     scale_to_zero(fleet)
     assert await_in_service(launch(fleet, "db", operators), "db").serves("db", password=password)
