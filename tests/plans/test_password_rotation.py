@@ -132,7 +132,7 @@ def test_no_login_is_refused_and_the_old_password_stops_working(tmp_path, kind):
         assert read_password() == old_password
         assert can_log_in(old_password)
 
-        assert "accept" not in apply(good, f"--rotate=shop_{kind}")
+        assert "failed requests" not in apply(good, f"--rotate=shop_{kind}")
         assert can_log_in(read_password())
         assert not can_log_in(old_password)
         if kind == "postgresql":

@@ -84,7 +84,7 @@ def test_the_old_password_works_until_the_last_client_has_switched(people, shop,
         shop.apply()
     ((user, old_password),) = shop.logins.list_accepted()
 
-    assert "accept" not in shop.apply(shop.rotate).stdout
+    assert "failed requests" not in shop.apply(shop.rotate).stdout
 
     ((new_user, new_password),) = shop.logins.list_accepted()
     assert (new_user, new_password == old_password) == (user, False)
