@@ -13,8 +13,7 @@ from typing import Final
 from stead.fleet.fleet_file import FleetFile
 from stead.fleet.present_secrets import name_present_value
 from stead.fleet.ring_state import RingState
-from supervisor.model.secrets.webhook import SECRETS_GROUP
-from supervisor.model.secrets.webhook import URL_SECRET_NAME
+from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 
 WEBHOOK_KEY: Final = f"{SECRETS_GROUP}:{URL_SECRET_NAME}"
 

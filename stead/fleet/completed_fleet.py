@@ -19,8 +19,8 @@ from steadlib.messages import from_plain
 from supervisor.fleet.core.declaration import DeclaredBackups, ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.service_record import ServiceRecord
-from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.model.backups.tasks import NewestBackup
+from supervisor.model.secrets.webhook import SECRETS_GROUP
 
 
 class FleetWithBackups(FleetFile, frozen=True, kw_only=True):

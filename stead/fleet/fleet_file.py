@@ -85,9 +85,6 @@ from supervisor.fleet.core.declaration import (
     DeclaredReboots,
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.model.secrets.webhook import SECRETS_GROUP
-from supervisor.model.secrets.webhook import SIGNING_SECRET_NAME
-from supervisor.model.secrets.webhook import URL_SECRET_NAME
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version
 from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME

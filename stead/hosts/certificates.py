@@ -17,7 +17,6 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.limits import TRUST_MAX
 from supervisor.base.control.messages import Request
-from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.certificates.cli.authority import create_internal_authority
 from supervisor.certificates.cli.sealing import build_sealed_fields
 from supervisor.certificates.core.documents import (
@@ -35,6 +34,7 @@ from supervisor.certificates.messages import (
     SetAuthority,
 )
 from supervisor.certificates.validity import find_certificate, has_failed_order
+from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.reverse_proxy import PROXY_GROUP
 

@@ -32,7 +32,6 @@ from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors, write_atomic
 from supervisor.base.control.client import PartCallback, ProgressCallback
-from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.model.reverse_proxy import WEB_SERVER

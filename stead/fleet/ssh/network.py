@@ -30,7 +30,6 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.private_network.rules import Link, NetworkConfig
-from supervisor.fleet.core.declaration import Declaration
 from supervisor.model.private_network import FLEET_NETWORK
 
 RESTART_TIMEOUT_S: Final = 180.0  # The time for each host, because they restart in turns.

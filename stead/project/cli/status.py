@@ -24,7 +24,6 @@ from steadlib.cli.options import json_option
 from steadlib.cli.problems import show_problem
 from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from supervisor.base import clock
-from supervisor.model.secrets import webhook
 from supervisor.features.projects.checks import (
     VERDICTS,
     VISITOR_EFFECTS,
@@ -35,6 +34,7 @@ from supervisor.features.projects.checks import (
 from supervisor.features.projects.services import is_service_healthy
 from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY
+from supervisor.model.secrets import webhook
 from supervisor.model.verdict import Level
 
 

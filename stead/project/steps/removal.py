@@ -47,7 +47,6 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.model.secrets import webhook
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.config import ChangeSecretReaders
@@ -55,6 +54,7 @@ from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.secrets import webhook
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0

@@ -22,13 +22,13 @@ from steadlib.cli.console import say
 from steadlib.errors import ConfigError
 from supervisor.base import clock
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
-from supervisor.model.secrets import webhook
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,
     ChangeSecretReaders,
     StoredSecret,
 )
+from supervisor.model.secrets import webhook
 from supervisor.model.secrets.restrictions import is_restricted
 
 # This timeout is generous because a rollout enforces its own deadlines.

@@ -18,9 +18,6 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import TRUST_MAX
 from supervisor.base import clock
-from supervisor.cli.configuration.config_secret import read_secret
-from supervisor.cli.configuration.sealing import SendRequest
-from supervisor.cli.options import send
 from supervisor.certificates.cli.sealing import (
     build_sealed_fields,
     for_option,
@@ -49,6 +46,7 @@ from supervisor.certificates.messages import (
     SetDnsProvider,
 )
 from supervisor.cli.configuration.config_secret import read_secret
+from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.cli.options import send
 
 # These CAs require an external account binding (EAB) to create an account.

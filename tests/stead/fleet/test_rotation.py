@@ -3,7 +3,6 @@
 import pytest
 
 from steadlib.limits import RING_CONFIG_KEPT
-from supervisor.fleet.secrets.messages import hash_value
 from supervisor.features.notifications import stored_webhook
 from supervisor.features.notifications.stored_webhook import StoredWebhook
 from supervisor.fleet.secrets.messages import hash_value
