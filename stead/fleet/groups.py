@@ -142,7 +142,7 @@ def add_rounds(plan: GroupPlan, overlaps: Overlaps) -> GroupPlan:
     return replace(plan, steps=steps, requests=requests, new_configs=new_configs)
 
 
-def _mention_rounds(step: Step, overlaps: Overlaps) -> Step:
+def _mention_rounds(step: PlanLine, overlaps: Overlaps) -> PlanLine:
     if step.action != "configure" or step.subject not in overlaps.interim_configs:
         return step
     remark = "it accepts both passwords until its clients have switched"

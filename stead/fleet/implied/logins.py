@@ -30,7 +30,7 @@ from hart.runtime.database_data import get_major_version
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_password_error
 from stead.fleet.implied.settings import Inputs
-from stead.fleet.steps import Step, plan_risk
+from stead.fleet.plan_lines import PlanLine, plan_risk
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.fleet.core.needs import NeededLogin
 
@@ -68,7 +68,7 @@ def list_clients(inputs: Inputs) -> Iterator[Client]:
                 yield _build_client(inputs, name, bind.name, server)
 
 
-def plan_missing_binds(inputs: Inputs) -> Iterator[Step]:
+def plan_missing_binds(inputs: Inputs) -> Iterator[PlanLine]:
     """Yield a risk for each new service that declares a server, but does not bind one."""
     for name, service in inputs.fleet.services.items():
         if name not in inputs.needs or inputs.is_running(name):
@@ -81,7 +81,7 @@ def plan_missing_binds(inputs: Inputs) -> Iterator[Step]:
             )
 
 
-def plan_other_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Step]:
+def plan_other_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[PlanLine]:
     """Yield a risk for each new client whose PostgreSQL is older, or may lack an extension."""
     for client in clients:
         plan_name, server = inputs.needs[client.service].postgresql, client.server

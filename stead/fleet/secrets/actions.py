@@ -15,12 +15,12 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from stead.fleet.fleet_file import SecretKey
-from stead.fleet.steps import Step
+from stead.fleet.plan_lines import PlanLine
 from steadlib.errors import SteadError
 
 
 class Action(Struct, frozen=True, kw_only=True):
-    step: Step
+    step: PlanLine
 
 
 class NewValue(Struct, frozen=True, kw_only=True):

@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.placement import list_pinned
+from stead.fleet.plan_lines import PlanLine, plan_risk
 from stead.fleet.secrets.actions import Planned, RemoveHosts
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.new_readers import find_reader_of_all
-from stead.fleet.steps import Step, plan_risk
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.planning_messages import SecretFacts
@@ -97,7 +97,7 @@ def plan_former_readers(
     ]
     hosts = state.name_members(removed)
     action = RemoveHosts(
-        step=Step("remove", subject, "they lack the role", hosts, is_removal=True),
+        step=PlanLine("remove", subject, "they lack the role", hosts, is_removal=True),
         group=access.group,
         member_ids=removed,
         unloading=select(Departure.UNLOADING),
@@ -116,7 +116,7 @@ def _keeps_author(inputs: Inputs, access: GroupAccess) -> bool:
     return bool(access.rules) and is_managed and is_reader and not has_role
 
 
-def plan_known_secrets(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[Step, ...]:
+def plan_known_secrets(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[PlanLine, ...]:
     """Return one risk that names the secrets which the removed hosts know."""
     declared: set[str] = set()
     others: set[str] = set()

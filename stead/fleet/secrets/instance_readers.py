@@ -15,9 +15,9 @@ from collections.abc import Mapping
 
 from stead.fleet.fleet_file import SecretEntry, SecretKey
 from stead.fleet.placement import list_pinned
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.secrets.actions import AllowInstances, Planned, RemoveInstances
 from stead.fleet.secrets.inputs import RULES_HEADER, GroupAccess, Inputs
-from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
@@ -107,7 +107,7 @@ def plan_returning_instances(inputs: Inputs, access: GroupAccess) -> Planned[All
     if not returning or not (state.facts.has_role_key or rules_change):
         return Planned()
     subject = f"AWS readers of {access.group}"
-    step = Step("add", subject, "they have the role", state.name_members(returning))
+    step = PlanLine("add", subject, "they have the role", state.name_members(returning))
     action = AllowInstances(step=step, group=access.group, member_ids=tuple(returning))
     return Planned(actions=(action,))
 
@@ -128,6 +128,6 @@ def plan_former_instances(inputs: Inputs, access: GroupAccess) -> Planned[Remove
     if not successors:
         return Planned(notes=(f"no {subject} are removed, because no host has the group's roles",))
     reason = "they lack the role; rotate the group's secrets afterwards"
-    step = Step("remove", subject, reason, inputs.state.name_members(removed), is_removal=True)
+    step = PlanLine("remove", subject, reason, inputs.state.name_members(removed), is_removal=True)
     action = RemoveInstances(step=step, group=access.group, reader_ids=tuple(removed))
     return Planned(actions=(action,))

@@ -17,10 +17,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from stead.fleet.placement import list_pinned
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.secrets.actions import AddHosts, AddRoleKeys, Planned, combine
 from stead.fleet.secrets.identities import check_identities
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
-from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import SecretFacts
@@ -129,7 +129,7 @@ def _plan_hosts(
         obstacles += _require_socket(inputs, subject, reader, secrets[keys[0]])
     obstacles += check_identities(inputs, subject, added)
     action = AddHosts(
-        step=Step("add", subject, "they have the role", inputs.state.name_members(added)),
+        step=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
         group=access.group,
         member_ids=tuple(sorted(added)),
         keys_by_reader={reader: tuple(keys) for reader, keys in keys_by_reader.items()},
@@ -155,7 +155,7 @@ def _plan_role_keys(
         )
         return Planned(obstacles=(obstacle,))
     action = AddRoleKeys(
-        step=Step("add", subject, "they have the role", inputs.state.name_members(added)),
+        step=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
         group=access.group,
         role_keys=tuple(sorted(added)),
         reader=reader,

@@ -37,8 +37,8 @@ from hart.runtime.server_login import TABLE, name_interim_login
 from hart.toml import dumps, loads
 from stead.fleet.configuration import build_reference, read_config
 from stead.fleet.fleet_file import SecretKey
+from stead.fleet.plan_lines import PlanLine, plan_risk
 from stead.fleet.secrets.inputs import Inputs
-from stead.fleet.steps import Step, plan_risk
 from steadlib.errors import ConflictError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.core.needs import PackageNeeds
@@ -54,7 +54,7 @@ class Overlaps(Struct, frozen=True, kw_only=True):
     interim_configs: dict[str, tuple[str, ...]] = {}
     servers: dict[str, tuple[str, ...]] = {}  # The groups that must change before a client.
     hurried_groups: frozenset[str] = frozenset()  # Their old and new values cannot overlap.
-    risks: tuple[Step, ...] = ()
+    risks: tuple[PlanLine, ...] = ()
 
 
 class Rounds(Struct, frozen=True, kw_only=True):
@@ -100,7 +100,7 @@ def _render(table: Mapping[str, Any], settings: Settings) -> str:
     return dumps(merge(table, *(nest_value(key, value) for key, value in settings.items())))
 
 
-def _plan_refused_logins(inputs: Inputs, name: str) -> Step:
+def _plan_refused_logins(inputs: Inputs, name: str) -> PlanLine:
     """Return the risk of changing a secret whose values cannot overlap."""
     advice = "see docs/reference/fleet-file.md#rotation"
     for key in inputs.fleet.secrets[name].keys:

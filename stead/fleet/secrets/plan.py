@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.present_secrets import name_present_value
 from stead.fleet.secrets import former_readers, instance_readers, reader_rules, rotation
 from stead.fleet.secrets.actions import (
@@ -40,7 +41,6 @@ from stead.fleet.secrets.actions import (
 from stead.fleet.secrets.inputs import GroupAccess, Inputs, list_access
 from stead.fleet.secrets.new_readers import plan_new_readers
 from stead.fleet.secrets.values import ValuePlanner
-from stead.fleet.steps import Step
 from steadlib.errors import SteadError
 from supervisor.fleet.secrets.rules import list_webhook_values
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
@@ -54,20 +54,20 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     new_hosts: tuple[AddHosts, ...]  # The consents in phase 1, and the wait for them in phase 2.
     follow_ups: tuple[FollowUp, ...]  # Phase 2: the access of AWS roles.
     removals: tuple[Removal, ...]  # Phase 3.
-    returns: tuple[Step, ...]  # The secrets that the revision takes back to an earlier value.
+    returns: tuple[PlanLine, ...]  # The secrets that the revision takes back to an earlier value.
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
-    risks: tuple[Step, ...]
+    risks: tuple[PlanLine, ...]
     notes: tuple[str, ...]
     drift: tuple[str, ...]  # The differences that no step resolves.
 
     @property
-    def first_steps(self) -> list[Step]:
+    def first_steps(self) -> list[PlanLine]:
         """The steps that give hosts their secrets, which the plan shows before the services."""
         actions = (*self.new_hosts, *self.unused_values, *self.follow_ups)
         return [*(action.step for action in actions), *self.returns]
 
     @property
-    def last_steps(self) -> list[Step]:
+    def last_steps(self) -> list[PlanLine]:
         return [action.step for action in self.removals]
 
     def list_new_values(self) -> list[NewValue]:
@@ -200,6 +200,8 @@ def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:
     stamp = inputs.declaration.withdrawn_webhook_stamp
     if not stamp or webhook is None or webhook.stamp != stamp:
         return Planned()
-    step = Step("remove", "alerts", "are not in the file; the webhook is deleted", is_removal=True)
+    step = PlanLine(
+        "remove", "alerts", "are not in the file; the webhook is deleted", is_removal=True
+    )
     keys = tuple(list_webhook_values(secrets, url_name))
     return Planned(actions=(StopAlerts(step=step, keys=keys),))

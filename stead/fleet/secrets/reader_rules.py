@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.secrets.actions import DeleteRules, Planned, WriteRules, combine
 from stead.fleet.secrets.inputs import RULE_START, RULES_HEADER, GroupAccess, Inputs
-from stead.fleet.steps import Step
 from steadlib.errors import DeniedError, FormatError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import GroupFacts
@@ -65,7 +65,7 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     drops_rule = any(
         rule and rule not in new_rules for rule in access.facts.rules.split(RULE_START)
     )
-    step = Step(
+    step = PlanLine(
         "change" if access.facts.rules else "add",
         subject,
         reason,
@@ -129,7 +129,7 @@ def _plan_deletion(inputs: Inputs, group: str, facts: GroupFacts) -> Planned[Del
     readers = {reader for secret in facts.secrets.values() for reader in secret.readers}
     author = ring.member_id if ring.is_locked else inputs.choose_contact(readers)
     if author is not None:
-        step = Step("remove", subject, "no AWS role needs them", is_removal=True)
+        step = PlanLine("remove", subject, "no AWS role needs them", is_removal=True)
         return Planned(actions=(DeleteRules(step=step, group=group, author=author),))
     if readers:
         return Planned(drift=(f"the {subject} are not removed, because no reader is reachable",))

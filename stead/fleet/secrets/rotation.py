@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from stead.fleet.data_keys import ACCESS_SECRET
 from stead.fleet.fleet_file import SecretKey, to_variable
 from stead.fleet.placement import list_pinned
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.running_services import list_running
 from stead.fleet.secrets.actions import Destination, NewValue, Planned, StoreValue
 from stead.fleet.secrets.former_readers import describe_readers
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
 from stead.fleet.secrets.instance_readers import list_entitled_instances, list_managed_readers
-from stead.fleet.steps import Step
 from steadlib.errors import ConflictError, UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
@@ -50,7 +50,7 @@ def plan_rotation(
     keys = " and ".join(map(str, secret.keys))
     reason = f"{source} for {keys}; data that is encrypted with the old value becomes unreadable"
     action = StoreValue(
-        step=Step("rotate", f"secret {name}", reason, is_removal=True),
+        step=PlanLine("rotate", f"secret {name}", reason, is_removal=True),
         value=NewValue(name=name, first_key=secret.keys[0], may_generate=secret.is_generated),
         destinations=tuple(
             Destination(key=key, readers=list_next_readers(inputs, access[key.group], key))
@@ -67,13 +67,17 @@ def name_access_rotation(inputs: Inputs, store: StoreValue) -> StoreValue:
     if store.value.name != ACCESS_SECRET:
         return store
     reason = "the hosts get new credentials for the backup location; revoke the old ones afterwards"
-    return replace(store, step=Step("rotate", f"secret {ACCESS_SECRET}", reason, is_removal=True))
+    return replace(
+        store, step=PlanLine("rotate", f"secret {ACCESS_SECRET}", reason, is_removal=True)
+    )
 
 
-def plan_returns(inputs: Inputs) -> Iterator[Step]:
+def plan_returns(inputs: Inputs) -> Iterator[PlanLine]:
     """Yield a step for each secret that returns to an earlier value."""
     for name in filter(inputs.restores_value, inputs.fleet.secrets):
-        yield Step("revert", f"secret {name}", "its earlier value is used again", is_removal=True)
+        yield PlanLine(
+            "revert", f"secret {name}", "its earlier value is used again", is_removal=True
+        )
 
 
 def check_admissions(inputs: Inputs, groups: Collection[str]) -> tuple[ConflictError, ...]:

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from stead.fleet.completed_fleet import CompletedFleet
 from stead.fleet.fleet_file import SecretKey
 from stead.fleet.placement import HostSetup
+from stead.fleet.progress_log import ProgressLog
 from stead.fleet.ring import Ring
 from stead.fleet.ring_state import RingState
 from stead.fleet.secrets.actions import (
@@ -39,7 +40,6 @@ from stead.fleet.secrets.actions import (
 from stead.fleet.secrets.inputs import Inputs, list_access
 from stead.fleet.secrets.plan import SecretPlan, plan_removals
 from stead.fleet.secrets.sources import list_supplied_secrets, obtain_value
-from stead.fleet.steps import StepLog
 from steadlib.errors import (
     ConflictError,
     NotFoundError,
@@ -85,7 +85,7 @@ def read_inputs(
 class SecretRunner:
     """One execution of a plan. Call the public methods in the order of their definitions."""
 
-    def __init__(self, ring: Ring, plan: SecretPlan, log: StepLog) -> None:
+    def __init__(self, ring: Ring, plan: SecretPlan, log: ProgressLog) -> None:
         self._ring = ring
         self._plan = plan
         self._log = log

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from hart.toml import loads
 from stead.fleet.configuration import build_reference
 from stead.fleet.fleet_file import SecretEntry, SecretKey
+from stead.fleet.plan_lines import PlanLine
 from stead.fleet.present_secrets import find_present_version
 from stead.fleet.secrets.actions import (
     CopiedValue,
@@ -36,7 +37,6 @@ from stead.fleet.secrets.actions import (
 )
 from stead.fleet.secrets.identities import check_identities
 from stead.fleet.secrets.inputs import GroupAccess, Inputs
-from stead.fleet.steps import Step
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.planning_messages import SecretFacts
@@ -233,7 +233,7 @@ class ValuePlanner:
             warning = "; the old value is lost with its readers, as is any data encrypted with it"
         groups = dict.fromkeys(key.group.removesuffix(".default") for key in keys)
         readers = {reader for destination in destinations for reader in destination.readers}
-        step = Step(
+        step = PlanLine(
             action="store",
             subject=f"secret {name}",
             reason=f"{source}for {', '.join(map(str, keys))}{warning}",

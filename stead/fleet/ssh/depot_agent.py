@@ -20,7 +20,12 @@ from hart.root import DEFAULT_ROOT, Root
 from stead.fleet.packages import own_depot
 from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
 from stead.fleet.ssh.operations import (
+    DEPOT_DATA_DIR,
+    DEPOT_SETTINGS_DIR,
+    DEPOT_UNIT,
     INCOMING_DIR,
+    PRIVATE_OPTION,
+    UNIT_MARK,
     AddOriginKeys,
     DeleteReleases,
     DepotAccess,
@@ -29,13 +34,6 @@ from stead.fleet.ssh.operations import (
     PublishPackages,
     ReplaceDepotToken,
     StartDepot,
-)
-from stead.fleet.ssh.rules import (
-    DEPOT_DATA_DIR,
-    DEPOT_SETTINGS_DIR,
-    DEPOT_UNIT,
-    PRIVATE_OPTION,
-    UNIT_MARK,
 )
 from stead.hosts.agent import control
 from stead.hosts.agent.channel import Channel

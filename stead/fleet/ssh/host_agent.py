@@ -6,8 +6,15 @@ import pwd
 from pathlib import Path
 
 from hart.root import DEFAULT_ROOT, Root
-from stead.fleet.ssh.operations import ListPurgedData, PurgeHost, StopHost
-from stead.fleet.ssh.rules import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
+from stead.fleet.ssh.operations import (
+    DEPOT_DATA_DIR,
+    DEPOT_SETTINGS_DIR,
+    DEPOT_UNIT,
+    UNIT_MARK,
+    ListPurgedData,
+    PurgeHost,
+    StopHost,
+)
 from stead.hosts.killed_processes import read_kills
 from stead.hosts.operations import ListKills
 from stead.hosts.protocol import PROJECTS_DIR

@@ -1,8 +1,8 @@
 """The operations that a fleet's commands request from the agent that they start on an SSH host.
 
-depot_agent.py implements those that start and fill the depot that Stead runs for the fleet.
-host_agent.py implements StopHost, which keeps all data, and PurgeHost, which deletes Stead and its
-data and returns the paths that remain.
+stead/fleet/ssh/depot_agent.py implements those that start and fill the depot that Stead runs for the fleet.
+stead/fleet/ssh/host_agent.py implements StopHost, which keeps all data, and PurgeHost,
+which deletes Stead and its data and returns the paths that remain.
 """
 
 from typing import Final
@@ -12,6 +12,11 @@ from msgspec import Struct
 from stead.hosts.protocol import PROJECTS_DIR, Operation
 
 INCOMING_DIR: Final = f"{PROJECTS_DIR}/.incoming-packages"
+DEPOT_UNIT: Final = "stead-depot"
+DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"
+DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
+PRIVATE_OPTION: Final = "--private"
+UNIT_MARK: Final = "# Managed by stead apply."
 
 
 class DepotAddress(Struct, frozen=True):

@@ -8,23 +8,24 @@ from typing import Final
 from msgspec import Struct
 
 from hart.installed.c_library import parse_version
+from stead.fleet.ssh.operations import (
+    DEPOT_SETTINGS_DIR,
+    DEPOT_UNIT,
+    PRIVATE_OPTION,
+    UNIT_MARK,
+)
 from stead.hosts import preflight
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.version_check import require_supported_version
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 
-DEPOT_UNIT: Final = "stead-depot"
-DEPOT_DATA_DIR: Final = "/var/lib/stead-depot"
-DEPOT_SETTINGS_DIR: Final = "/etc/stead-depot"
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
-PRIVATE_OPTION: Final = "--private"
 FIRST_PRIVATE_VERSION: Final = (0, 6)  # Older versions can neither run nor use a private depot.
 ERASE_ADVICE: Final = (
     "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
 )
 LIVE_UNIT_STATES: Final = ("active", "activating", "deactivating", "reloading")
-UNIT_MARK: Final = "# Managed by stead apply."
 # This shell script runs on each host. `tell NAME VALUE` prints one fact for `HostSurvey.parse`.
 # `depot_unit` is the first line of the depot's unit, which is UNIT_MARK if Stead has written it.
 SURVEY_SCRIPT: Final = rf"""{preflight.SURVEY_SCRIPT}

@@ -32,6 +32,8 @@ DEADLINE_S = 240  # One step can include several elections or restarts.
 class Lab:
     """A service group. `hosts` maps the number of each running host to its supervisor."""
 
+    deadline_s = DEADLINE_S
+
     def __init__(self, program, base, stack, host_count=4, archives=None):
         self.program, self.base, self.stack = program, base, stack
         self.name, self.group = program.name, f"{program.name}.default"
@@ -39,7 +41,7 @@ class Lab:
         stack.enter_context(loopback_only())
         self.network = stack.enter_context(network(host_count))
         self.hosts, self.writers, self.cluster_ids = {}, [], set()
-        self.password, self.deadline_s = "first", DEADLINE_S
+        self.password = "first"
         self.numbers, self.acknowledged = count(), []
         self.is_over = threading.Event()
 
