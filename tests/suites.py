@@ -39,7 +39,7 @@ SUITES = {
     "core": Suite(
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py", "e2e/test_core_alone.py"),
-            "stead/fleet/test_apply.py",
+            "stead/apply/test_outline.py",
             *name_files("", "macos", "packaging", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             name_files("supervisor/", "waiting_commands")[0]
@@ -58,13 +58,14 @@ SUITES = {
     "depot": Suite(("depot",)),
     "supervisor": Suite(
         (
-            *("supervisor", "e2e", "sim", "stead/fleet"),
+            *("supervisor", "e2e", "sim"),
+            *("stead/files", "stead/plan", "stead/apply", "stead/targets", "stead/cli/fleet"),
             "e2e/test_tutorials.py::test_tutorial_prints_the_documented_output[first-rollout]",
         ),
     ),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
     "project": Suite(
-        ("e2e/projects", "stead/project", "stead/hosts/backups"),
+        ("e2e/projects", "stead/project", "stead/agent/backups"),
         workers=4,  # Five of the largest tests can exhaust 24 GiB of memory.
         dist="load",
         temporary_gib=16,
@@ -72,6 +73,7 @@ SUITES = {
     "aws": Suite(
         (
             "stead/aws",
+            "stead/targets/aws",
             "steadlib/clouds",
             "supervisor/features/clouds",
             "e2e/test_ec2_example.py",

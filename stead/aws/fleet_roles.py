@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from stead.aws.template.fleet import RING_NAME, Fleet
-from stead.fleet.aws_roles import AwsRole
-from stead.fleet.fleet_file import FleetFile
+from stead.files.aws_roles import AwsRole
+from stead.files.fleet_file import FleetFile
 from steadlib.cli.console import warn
 from steadlib.errors import FormatError
 

@@ -1,6 +1,6 @@
 """Decide whether a command is meant for a fleet, and which one `--env` selects.
 
-stead/fleet/cli/routing.py then directs the command's requests to that fleet.
+stead/cli/fleet/routing.py then directs the command's requests to that fleet.
 """
 
 from collections.abc import Mapping, Sequence

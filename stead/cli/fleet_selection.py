@@ -13,7 +13,7 @@ from stead.cli.fleet_commands import (
 )
 from stead.cli.project_commands import parse_project_command
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
-from stead.fleet.selector import Selector, has_project, repeat_in_hints
+from stead.files.selector import Selector, has_project, repeat_in_hints
 from steadlib.cli.console import warn
 from steadlib.cli.invocation import Invocation
 from steadlib.errors import SteadError, UsageError
@@ -68,8 +68,8 @@ def run_in_scope(
     line: CommandLine, selector: Selector, scope: str, invocation: Invocation, run_here: Runner
 ) -> int:
     # Import lazily, because local commands do not need these modules.
-    from stead.fleet.cli import routing
-    from stead.fleet.destination import Destination, choose_destination, read_fleet
+    from stead.cli.fleet import routing
+    from stead.files.destination import Destination, choose_destination, read_fleet
 
     try:
         fleet = read_fleet(selector)

@@ -1,6 +1,6 @@
 """The requests to a host's agent that projects and fleets share.
 
-The handlers in `stead/hosts/agent/` and `stead/project/agent/` implement and document them. These
+The handlers in `stead/agent/` and `stead/project/agent/` implement and document them. These
 fields have the same meaning in all requests:
 
 - `ident` is a package identifier, and `origin` is the namespace of a package.

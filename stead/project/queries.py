@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.operations import GetBuild, ReadFile
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage

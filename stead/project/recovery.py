@@ -12,9 +12,8 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stead.hosts import running_jobs
-from stead.hosts.backups import restore_time
-from stead.hosts.backups.backup_settings import StagedBackup
+from stead.agent.backups.backup_settings import StagedBackup
+from stead.hosts import restore_time, running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.project import data_rules, desired_state, job_scopes, protection
 from stead.project.agent_protocol.operations import DescribePackage

@@ -18,7 +18,7 @@ from hart.ident import Ident
 from hart.image.rules import UnsavedData
 from stead.clones import compare_commits, replaces_newer_commit
 from stead.hosts import running_jobs
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login

@@ -6,7 +6,7 @@ import pytest
 
 from builder.execution.options import apply_plan_format
 from hart.archive.package_format import PackageFormat, format_of
-from stead.hosts.agent.workers.build import prepare_options
+from stead.agent.workers.build import prepare_options
 from tests.support import forked
 
 STEAD, BOTH = {PackageFormat.STEAD}, set(PackageFormat)

@@ -16,9 +16,9 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin
 from hart.toml import dumps
-from stead.hosts.backups import databases
-from stead.hosts.backups.database_backups import postgresql, redis, versions
-from stead.hosts.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.backups import databases
+from stead.agent.backups.database_backups import postgresql, redis, versions
+from stead.agent.backups.programs import DiskGuard, ProgramRunner
 from stead.project.agent.database_access import usage
 from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
 from tests.support.builder.workshop import Workshop

@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
-from stead.aws.deployment.account import Account
-from stead.aws.deployment.stacks import open_change_set
 from stead.aws.template.changes import Effect
-from tests.stead.aws.deployment.files import parse
+from stead.targets.aws.account import Account
+from stead.targets.aws.stacks import open_change_set
+from tests.stead.targets.aws.files import parse
 from tests.support import forked
 from tests.support.aws.account.fixtures import account, aws, aws_proxy
 from tests.support.released import releases

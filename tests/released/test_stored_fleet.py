@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from stead.fleet.backups.keys import derive_service_key
-from stead.hosts.backups.choice import rank_backup
-from stead.hosts.backups.programs import DiskGuard
-from stead.hosts.backups.restic import Repository
+from stead.agent.backups.choice import rank_backup
+from stead.agent.backups.programs import DiskGuard
+from stead.agent.backups.restic import Repository
+from stead.apply.backup_keys import derive_service_key
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError
 from supervisor.fleet.data.directory_mark import read_mark
 from tests.support import forked

@@ -16,14 +16,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from stead.hosts.backups.database_backups.sqlite import restore_copies
-from stead.hosts.backups.local_keys import read_local_keys
-from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.log_archive.spool import Spool
-from stead.hosts.backups.log_catalog import choose_recovery
-from stead.hosts.backups.programs import DiskGuard
-from stead.hosts.backups.restic import Repository
-from stead.hosts.backups.staging import _read_settings
+from stead.agent.backups.database_backups.sqlite import restore_copies
+from stead.agent.backups.log_archive.repository import LogRepository
+from stead.agent.backups.log_archive.spool import Spool
+from stead.agent.backups.log_catalog import choose_recovery
+from stead.agent.backups.programs import DiskGuard
+from stead.agent.backups.restic import Repository
+from stead.agent.backups.staging import _read_settings
+from stead.hosts.backup_keys import read_local_keys
 from stead.project.configuration.project_file import parse
 from steadlib.messages import to_plain
 from supervisor.features.metrics.core.series import METRICS

@@ -5,9 +5,9 @@ from random import Random
 import pytest
 
 from hart.toml import loads
-from stead.fleet.aws_roles import AWS_KEYS
-from stead.fleet.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
-from stead.fleet.fleet_plan import FleetPlan
+from stead.files.aws_roles import AWS_KEYS
+from stead.files.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
+from stead.plan.fleet_plan import FleetPlan
 from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.fleet.core.change import StepProgress
 from supervisor.fleet.declared_services import DeclaredServices

@@ -1,11 +1,11 @@
 """Build the inputs of the planner of `stead apply`: a file, and a ring with one host."""
 
-from stead.fleet.completed_fleet import CompletedFleet, FleetWithBackups
-from stead.fleet.fleet_file import parse_fleet_file
-from stead.fleet.implied.complete import Completion, complete_file
-from stead.fleet.placement import HostSetup, build_layout
-from stead.fleet.refusals import refuse_all
-from stead.fleet.ring_state import RingState
+from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
+from stead.files.fleet_file import parse_fleet_file
+from stead.files.refusals import refuse_all
+from stead.plan.implied.complete import Completion, complete_file
+from stead.plan.placement import HostSetup, build_layout
+from stead.plan.ring_state import RingState
 from supervisor.fleet.messages import FleetHost, FleetState
 from supervisor.fleet.planning_messages import RingFacts
 

@@ -32,8 +32,8 @@ from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
 from stead.environments import ENVIRONMENT_VARIABLE
-from stead.fleet.fleet_file import FleetFile, is_fleet_file, parse_fleet_file
-from stead.fleet.selector import Selector
+from stead.files.fleet_file import FleetFile, is_fleet_file, parse_fleet_file
+from stead.files.selector import Selector
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.cli.file_arguments import read_argument_text

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
 from stead.aws.template.settings import StackSettings
-from stead.fleet.aws_roles import DEFAULT_HOSTS, AwsRole
+from stead.files.aws_roles import DEFAULT_HOSTS, AwsRole
 from steadlib.errors import UsageError
 from supervisor.model.spec.spec import ROLE_ARN
 

@@ -23,7 +23,7 @@ from stead.aws.template.role_network import ROLE_GROUP
 from stead.aws.template.settings import SETTINGS_TAG, USER_TAG
 from stead.aws.template.user_data import encode_user_data, render_host_user_data
 from stead.aws.template.volumes import build_role_volumes
-from stead.fleet.aws_roles import DEFAULT_HOSTS
+from stead.files.aws_roles import DEFAULT_HOSTS
 
 # The time a new host has to start its supervisor, which then sends heartbeats.
 LAUNCH_HOOK_TIMEOUT_S: Final = 900

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from stead.fleet.aws_roles import AwsRole
+from stead.files.aws_roles import AwsRole
 
 FORMAT: Final = 1
 BUNDLE_PREFIX: Final = "bundles"

@@ -6,7 +6,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from stead.hosts.agent.system import RING_DIRECTORY
+from stead.agent.system import RING_DIRECTORY
 from stead.hosts.operations import ListAddresses, PreferAddress, ProbeRing
 from supervisor.ring.addresses import choose_address
 from supervisor.ring.netlink import read_network

@@ -13,8 +13,8 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.toml import loads
-from stead.hosts.agent.control import send
-from stead.hosts.agent.root import ROOT
+from stead.agent.control import send
+from stead.agent.root import ROOT
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import ListClaims

@@ -7,9 +7,9 @@ from typing import Final
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
-from stead.hosts.agent.root import ROOT
-from stead.hosts.backups.data_directory import SCRATCH_ROOT
-from stead.hosts.backups.databases import is_loaded
+from stead.agent.backups.data_directory import SCRATCH_ROOT
+from stead.agent.backups.databases import is_loaded
+from stead.agent.root import ROOT
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall

@@ -10,8 +10,8 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
-from stead.hosts.agent.control import send
-from stead.hosts.backups.backup_settings import GroupSettings
+from stead.agent.backups.backup_settings import GroupSettings
+from stead.agent.control import send
 from stead.project.agent.projects import read_applied_config
 from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.operations import ForgetSecrets, ReadConfig, ReplaceFiles

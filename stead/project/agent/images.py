@@ -9,8 +9,8 @@ from hart.image import unsaved
 from hart.image.rules import UnsavedData
 from hart.image.settings import read_image_settings
 from hart.installed.tree import InstalledTree
-from stead.hosts.agent.root import ROOT
-from stead.hosts.backups import databases
+from stead.agent.backups import databases
+from stead.agent.root import ROOT
 from stead.project.agent_protocol.operations import FindUnsavedData, PrepareImage
 from supervisor.service.data.image import prepare_update
 

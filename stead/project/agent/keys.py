@@ -3,8 +3,8 @@
 import os
 
 from hart.keys.cache import KeyCache, KeyKind, generate_ring_key, parse_key
-from stead.hosts.agent.control import send
-from stead.hosts.agent.root import ROOT
+from stead.agent.control import send
+from stead.agent.root import ROOT
 from stead.hosts.certificates import build_authority_request
 from stead.hosts.operations import ChooseAuthority, ExportRingKey, GenerateRingKey, ImportKey
 from supervisor.base import clock

@@ -7,9 +7,9 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from stead.hosts.agent.channel import Channel
-from stead.hosts.agent.dispatch import Handler, index_handlers, respond
-from stead.hosts.agent.lock import take_lock
+from stead.agent.channel import Channel
+from stead.agent.dispatch import Handler, index_handlers, respond
+from stead.agent.lock import take_lock
 from stead.hosts.operations import Lock, ReadFile, ReadSnapshot
 from stead.hosts.protocol import (
     ABILITIES,
@@ -24,8 +24,9 @@ from stead.hosts.protocol import (
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
-lazy from stead.fleet.ssh import depot_agent, host_agent, read_only_agent
-lazy from stead.hosts.agent import commands, control, received_images, system
+lazy from stead.agent import commands, control, received_images, system
+lazy from stead.agent import depot as depot_agent
+lazy from stead.agent import read_only as read_only_agent
 lazy from stead.project.agent import (
     addresses,
     claims,
@@ -40,6 +41,7 @@ lazy from stead.project.agent import (
     secret_store,
     services,
 )
+lazy from stead.project.agent import fleet_hosts as host_agent
 lazy from stead.project.agent.archiver import survey
 lazy from stead.project.agent.backup_and_restore import backups, cutover, sources, staging
 lazy from stead.project.agent.database_access import importing, servers, usage

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from stead.hosts.agent.control import send
+from stead.agent.control import send
 from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,

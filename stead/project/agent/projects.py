@@ -21,8 +21,8 @@ from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
-from stead.hosts.agent.control import send
-from stead.hosts.agent.root import ROOT
+from stead.agent.control import send
+from stead.agent.root import ROOT
 from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stead.hosts.agent.control import send
+from stead.agent.control import send
 from stead.project.agent_protocol.operations import CompareSecrets, HideSecrets, StoreSecrets
 from stead.project.configuration import variables
 from supervisor.base import clock

@@ -3,8 +3,8 @@
 import secrets
 import time
 
-from stead.hosts.agent.channel import Channel
-from stead.hosts.agent.control import send
+from stead.agent.channel import Channel
+from stead.agent.control import send
 from stead.hosts.operations import ReadLogs, RunJob
 from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError, ServiceError

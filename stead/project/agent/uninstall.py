@@ -25,8 +25,8 @@ from msgspec import Struct
 from hart.installed.added_files import find_added_files
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION
-from stead.hosts.backups.log_catalog import LOG_SUFFIX
+from stead.agent.backups.log_catalog import LOG_SUFFIX
+from stead.hosts.backup_location import DEFAULT_LOCATION
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.linux import procfs
 from steadlib.linux.account import HABITAT_USER

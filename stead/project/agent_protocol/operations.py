@@ -23,9 +23,9 @@ from typing import Any
 from msgspec import Struct
 
 from hart.image.rules import UnsavedData
-from stead.hosts.backups.backup_catalog import ListedBackup
-from stead.hosts.backups.backup_settings import StagedBackup
-from stead.hosts.backups.log_catalog import Recovery
+from stead.agent.backups.backup_catalog import ListedBackup
+from stead.agent.backups.backup_settings import StagedBackup
+from stead.agent.backups.log_catalog import Recovery
 from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (

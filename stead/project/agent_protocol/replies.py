@@ -2,8 +2,8 @@
 
 from msgspec import Struct
 
-from stead.hosts.backups.backup_catalog import Snapshot
-from stead.hosts.backups.log_catalog import LogEntry
+from stead.agent.backups.backup_catalog import Snapshot
+from stead.agent.backups.log_catalog import LogEntry
 
 
 class Inventory(Struct, kw_only=True):

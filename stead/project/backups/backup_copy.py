@@ -21,8 +21,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.backups.backup_catalog import ListedBackup
-from stead.hosts.backups.newest_backup import SHORT_ID_LENGTH
+from stead.agent.backups.backup_catalog import ListedBackup
+from stead.agent.backups.newest_backup import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
 from steadlib.files import write_atomic

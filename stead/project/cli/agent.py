@@ -48,8 +48,8 @@ def agent(
 
         cutover.settle_when_unlocked()
     else:
-        from stead.hosts.agent import system
-        from stead.hosts.agent.channel import Channel
+        from stead.agent import system
+        from stead.agent.channel import Channel
         from stead.project.agent.main import serve
 
         serve(Channel(), "" if builder else system.ensure_host_id(), is_read_only=read_only)

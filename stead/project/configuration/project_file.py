@@ -23,8 +23,8 @@ from hart.runtime.postgresql_variant import Variant, read_variant, require_suppo
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
 from stead.environments import PRODUCTION, find_overrides
-from stead.hosts.backups.backup_location import BackupPlace
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
+from stead.hosts.backup_location import BackupPlace
+from stead.hosts.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from stead.hosts.login import Login
 from stead.hosts.site_settings import (
     DEFAULT_AUTHORITY,

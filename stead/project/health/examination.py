@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.certificates import list_certificates
 from stead.hosts.login import Login
 from stead.project.endpoints import Endpoint

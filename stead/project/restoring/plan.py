@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.agent.backups import choice
+from stead.agent.backups.log_catalog import list_ranges
 from stead.clones import compare_commits
-from stead.hosts.backups import choice, restore_time
-from stead.hosts.backups.log_catalog import list_ranges
+from stead.hosts import restore_time
 from stead.project.hosts import Hosts
 from stead.project.restoring import moments
 from stead.project.restoring.restore import Backup, RestoreOptions, list_keys

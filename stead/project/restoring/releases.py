@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
+from stead.agent.backups.backup_settings import APPLICATION
 from stead.clones import run_git
-from stead.hosts.backups.backup_settings import APPLICATION
 from stead.hosts.build import Builder
 from stead.hosts.confirmation import confirm_plan
 from stead.project import desired_state

@@ -14,10 +14,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.backups import choice, local_keys, restore_time
-from stead.hosts.backups.backup_location import BackupPlace
-from stead.hosts.backups.backup_settings import StagedBackup
-from stead.hosts.backups.location_access import BUCKET_ADVICE
+from stead.agent.backups import choice
+from stead.agent.backups.backup_settings import StagedBackup
+from stead.hosts import backup_keys as local_keys
+from stead.hosts import restore_time
+from stead.hosts.backup_access import BUCKET_ADVICE
+from stead.hosts.backup_location import BackupPlace
 from stead.hosts.host import map_concurrently
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import (

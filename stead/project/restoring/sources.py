@@ -10,9 +10,9 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.hosts.backups.choice import Source
-from stead.hosts.backups.log_catalog import LOG_SUFFIX
+from stead.agent.backups.choice import Source
+from stead.agent.backups.log_catalog import LOG_SUFFIX
+from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.operations import Unpack
 from stead.hosts.plan_files import stream_archive
 from stead.hosts.protocol import CHUNK_SIZE, PROJECTS_DIR

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadFile
 from stead.hosts.protocol import PROJECTS_DIR

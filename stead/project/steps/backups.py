@@ -11,11 +11,11 @@ import re
 from contextlib import closing, suppress
 from typing import Final
 
+from stead.hosts import backup_keys as local_keys
 from stead.hosts import running_jobs
-from stead.hosts.backups import local_keys
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
-from stead.hosts.backups.location_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
+from stead.hosts.backup_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
+from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import RunJob
 from stead.project.agent_protocol.operations import (

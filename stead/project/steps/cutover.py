@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from stead.hosts.backups.backup_settings import StagedBackup
+from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts.host import map_concurrently
 from stead.hosts.ring import GOSSIP_TIMEOUT_S
 from stead.project import commit

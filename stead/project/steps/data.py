@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from hart.runtime.local_files import describe_split
-from stead.hosts.backups.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.host import map_concurrently
 from stead.missing_lines import MissingLine
 from stead.project import data_rules, desired_state

@@ -19,7 +19,7 @@ from typing import Final
 from msgspec import structs
 
 from stead.hosts import running_jobs, tunnels
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION
+from stead.hosts.backup_location import DEFAULT_LOCATION
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
 from stead.hosts.plan_files import flatten

@@ -15,7 +15,7 @@ from msgspec import UNSET
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.backups.backup_settings import GroupSettings, StagedBackup
+from stead.agent.backups.backup_settings import GroupSettings, StagedBackup
 from stead.hosts.plan_files import flatten
 from stead.hosts.ring import wait_for_replication
 from stead.project import desired_state

@@ -15,7 +15,7 @@ from hart.runtime.server_login import (
     read_declared_login,
     read_server_login,
 )
-from stead.hosts.backups.backup_settings import StagedBackup
+from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts.plan_files import read_plan_text
 from stead.project import protection
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage

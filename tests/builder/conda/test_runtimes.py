@@ -17,7 +17,7 @@ from builder.runtimes.included.provide import choose_version
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from stead.hosts.agent.workers.build import check_conda_lock
+from stead.agent.workers.build import check_conda_lock
 from stead.hosts.operations import CheckPackages
 from stead.project.agent.included_packages import find_conda_packages
 from tests.support.builder.conda_mirror import render_plan

@@ -22,7 +22,7 @@ from builder.source.scheme import FetchedFile
 from builder.steps.assemble import write_files
 from builder.steps.build_paths import check_build_path
 from builder.steps.step_warnings import UNBUILT_PROJECT
-from stead.fleet.fleet_file import parse_fleet_file
+from stead.files.fleet_file import parse_fleet_file
 from steadlib.errors import BuildError
 from tests.support.builder.workshop import Workshop
 

@@ -19,7 +19,7 @@ from datetime import datetime
 
 import pytest
 
-from stead.hosts.backups.restore_time import format_at
+from stead.hosts.restore_time import format_at
 from supervisor.base import clock
 from tests.support.lab.databases import (
     POSTGRESQL,

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from stead.hosts.backups.restore_time import format_at
+from stead.hosts.restore_time import format_at
 from steadlib.errors import ConflictError, DeniedError, UnavailableError, UsageError
 from supervisor.base import clock
 from tests.support.fleet.namespaces import find_namespace_obstacle

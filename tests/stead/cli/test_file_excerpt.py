@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from hart import toml_hints
+from stead.apply.options import ApplyOptions
+from stead.apply.planning import plan_new_ring
 from stead.cli.file_excerpt import quote_mistake
-from stead.fleet.apply_options import ApplyOptions
-from stead.fleet.fleet_file import parse_fleet_file, read_document
-from stead.fleet.planning import plan_new_ring
+from stead.files.fleet_file import parse_fleet_file, read_document
 from steadlib.errors import SteadError
 
 OPTIONS = ApplyOptions(

@@ -8,9 +8,9 @@ import click
 import pytest
 
 from depot.client.command_options import create_depot_client
+from stead.cli.fleet import routing
 from stead.cli.fleet_commands import CommandLine, find_scope
 from stead.cli.fleet_selection import run_for_fleet
-from stead.fleet.cli import routing
 from steadlib.cli.console import hint_rewriters
 from steadlib.cli.invocation import DepotAccess, Invocation
 from tests.support.errors import raises_error

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.hosts.backups.backup_settings import GroupSettings
+from stead.agent.backups.backup_settings import GroupSettings
 from stead.project.steps import backing_services, settings
 from stead.project.steps.backing_services import format_database_url
 from stead.project.steps.restore_settings import rewrite_url_copies

@@ -10,7 +10,7 @@ from hart.installed.tree import InstalledTree
 from hart.package_patch import restore_package
 from hart.root import Root
 from hart.target import host_target
-from stead.hosts.agent import commands
+from stead.agent import commands
 from stead.hosts.operations import WritePatched
 from stead.project.steps import packages
 from steadlib.limits import MIB

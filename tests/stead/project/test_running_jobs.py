@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import click
 import pytest
 
+from stead.cli.fleet.reboot import select_jobs
 from stead.cli.main import command_tree
-from stead.fleet.cli.reboot import select_jobs
 from stead.hosts import running_jobs
 from stead.hosts.reboot import reboot_hosts
 from stead.hosts.running_jobs import Scope

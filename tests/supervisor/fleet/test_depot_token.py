@@ -6,7 +6,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.keys.cache import KeyCache
 from hart.root import Root
-from stead.fleet.ssh.depot_certificate import ensure_certificate, read_authority
+from stead.agent.depot_certificate import ensure_certificate, read_authority
 from steadlib.errors import DeniedError
 from steadlib.server.tls import TlsFiles
 from supervisor.base import clock

@@ -6,7 +6,7 @@ A `Fleet` holds the options for one set of EC2 hosts.
 from __future__ import annotations
 
 from stead.aws.template.fleet import Fleet
-from stead.fleet.aws_roles import AwsRole
+from stead.files.aws_roles import AwsRole
 from tests.support.paths import PROJECT
 
 WHEEL = "https://example.org/stead-0.1.0-py3-none-any.whl"

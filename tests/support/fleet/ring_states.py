@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from stead.fleet.ring_state import RingState
+from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.fleet.messages import FleetHost, FleetState
 from supervisor.fleet.planning_messages import GroupFacts, RingFacts

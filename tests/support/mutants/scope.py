@@ -24,10 +24,10 @@ SOURCES = (
     "supervisor/ring/lock/core/authority.py",
     "supervisor/ring/lock/core/proofs.py",
     # The choice of a backup
-    "stead/hosts/backups/*_catalog.py",
-    "stead/hosts/backups/newest_backup.py",
+    "stead/agent/backups/*_catalog.py",
+    "stead/agent/backups/newest_backup.py",
     "stead/project/backups/lineage.py",
-    "stead/hosts/backups/choice.py",
+    "stead/agent/backups/choice.py",
 )
 
 TESTS = (
@@ -50,7 +50,7 @@ TESTS = (
     "tests/supervisor/ring/lock",
     "tests/stead/project/backups",
     *(
-        f"tests/stead/hosts/backups/test_{name}.py"
+        f"tests/stead/agent/backups/test_{name}.py"
         for name in ("backup_catalog", "log_catalog", "choice")
     ),
 )

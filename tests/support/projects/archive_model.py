@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from stead.hosts.backups.choice import Choice, Goal, Source
-from stead.hosts.backups.log_catalog import LogEntry
-from stead.hosts.backups.restore_time import LATEST
+from stead.agent.backups.choice import Choice, Goal, Source
+from stead.agent.backups.log_catalog import LogEntry
+from stead.hosts.restore_time import LATEST
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Record
 from tests.support.projects.recovery_model import (

@@ -14,17 +14,17 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION
-from stead.hosts.backups.data_directory import chown_tree
-from stead.hosts.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
-from stead.hosts.backups.log_archive import server
-from stead.hosts.backups.log_archive.archiver import Archiver, Pace
-from stead.hosts.backups.log_archive.host import ArchiveHost
-from stead.hosts.backups.log_archive.replay import replay
-from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.log_rules import ServerAddress
-from stead.hosts.backups.programs import DiskGuard, ProgramRunner
-from stead.hosts.backups.restic import Repository
+from stead.agent.backups.data_directory import chown_tree
+from stead.agent.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
+from stead.agent.backups.log_archive import server
+from stead.agent.backups.log_archive.archiver import Archiver, Pace
+from stead.agent.backups.log_archive.host import ArchiveHost
+from stead.agent.backups.log_archive.replay import replay
+from stead.agent.backups.log_archive.repository import LogRepository
+from stead.agent.backups.log_rules import ServerAddress
+from stead.agent.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.backups.restic import Repository
+from stead.hosts.backup_location import DEFAULT_LOCATION
 from steadlib.linux.account import Account, get_current_account
 from supervisor.base import clock
 from tests.support.waiting import until

@@ -45,7 +45,7 @@ FAULTS = {
         Rule.ONE_LEADER,
     ),
     "restore-stops-early": PlantedFault(
-        "stead/fleet/data/restoring.py",
+        "stead/agent/data_worker/restoring.py",
         "        at=task.at,\n",
         "        at=task.at and task.at - 3,\n",
         steps.restore,

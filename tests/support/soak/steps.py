@@ -5,7 +5,7 @@ import time
 from contextlib import contextmanager
 from dataclasses import replace
 
-from stead.hosts.backups.restore_time import format_at
+from stead.hosts.restore_time import format_at
 from supervisor.base import clock
 from tests.support.lab.lab import NEW_BOOT_ID
 from tests.support.lab.laptop import Exit

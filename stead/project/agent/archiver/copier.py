@@ -17,16 +17,16 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from stead.hosts.backups import copy_server
-from stead.hosts.backups.backup_catalog import (
+from stead.agent.backups import copy_server
+from stead.agent.backups.backup_catalog import (
     Snapshot,
     choose_expired,
     choose_missing,
     is_maintenance_due,
 )
-from stead.hosts.backups.copy_server import Summary
-from stead.hosts.backups.programs import DiskGuard
-from stead.hosts.backups.restic import Repository
+from stead.agent.backups.copy_server import Summary
+from stead.agent.backups.programs import DiskGuard
+from stead.agent.backups.restic import Repository
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError, StorageError, UnavailableError
 from steadlib.files import make_dirs, write_atomic

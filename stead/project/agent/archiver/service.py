@@ -16,12 +16,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from stead.hosts.agent.control import send
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.hosts.backups.copy_server import CopyServer
-from stead.hosts.backups.log_archive.archiver import Archiver as LogArchiver
-from stead.hosts.backups.log_rules import ServerAddress
-from stead.hosts.backups.programs import run_guarded
+from stead.agent.backups.copy_server import CopyServer
+from stead.agent.backups.log_archive.archiver import Archiver as LogArchiver
+from stead.agent.backups.log_rules import ServerAddress
+from stead.agent.backups.programs import run_guarded
+from stead.agent.control import send
+from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.preflight import PROGRAM
 from stead.project.agent.archiver.copier import Copier, Source
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost

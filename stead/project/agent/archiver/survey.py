@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from hart.runtime.local_files import NON_DATA_ENTRIES
-from stead.hosts.backups.backup_location import DEFAULT_LOCATION, BackupPlace
-from stead.hosts.backups.programs import compute_reserve
+from stead.agent.backups.programs import compute_reserve
+from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import load_record

@@ -1,6 +1,6 @@
 """The log archive of a project, whose generation is in the project's record."""
 
-from stead.hosts.backups.log_archive.host import ArchiveHost
+from stead.agent.backups.log_archive.host import ArchiveHost
 from stead.hosts.protocol import JOURNAL_FILE
 from stead.project.agent.projects import load_record
 

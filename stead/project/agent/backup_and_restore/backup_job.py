@@ -10,10 +10,10 @@ from functools import partial
 from msgspec.structs import asdict
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.agent.control import send
-from stead.hosts.backups import databases
-from stead.hosts.backups.backup_job import Subject, record_run, run_steps
-from stead.hosts.backups.backup_settings import APPLICATION, BackupSettings
+from stead.agent.backups import databases
+from stead.agent.backups.backup_job import Subject, record_run, run_steps
+from stead.agent.backups.backup_settings import APPLICATION, BackupSettings
+from stead.agent.control import send
 from stead.project.agent import group_state
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
 from stead.project.agent.backup_and_restore.backups import open_data_set

@@ -13,12 +13,12 @@ import secrets
 
 from msgspec.structs import asdict
 
-from stead.hosts.agent.channel import Channel
-from stead.hosts.agent.commands import pack
-from stead.hosts.backups.backup_catalog import ListedBackup, describe_backup
-from stead.hosts.backups.data_set import DataSet
-from stead.hosts.backups.databases import SERVERS
-from stead.hosts.backups.location_access import create_ssh_key
+from stead.agent.backups.backup_catalog import ListedBackup, describe_backup
+from stead.agent.backups.data_set import DataSet
+from stead.agent.backups.databases import SERVERS
+from stead.agent.channel import Channel
+from stead.agent.commands import pack
+from stead.hosts.backup_access import create_ssh_key
 from stead.hosts.operations import Pack
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations

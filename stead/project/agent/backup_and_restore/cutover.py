@@ -24,12 +24,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.hosts.agent.channel import Channel
-from stead.hosts.agent.control import send
-from stead.hosts.agent.lock import take_lock
-from stead.hosts.agent.root import ROOT
-from stead.hosts.backups.data_directory import Exchange
-from stead.hosts.backups.databases import is_loaded
+from stead.agent.backups.data_directory import Exchange
+from stead.agent.backups.databases import is_loaded
+from stead.agent.channel import Channel
+from stead.agent.control import send
+from stead.agent.lock import take_lock
+from stead.agent.root import ROOT
 from stead.hosts.operations import ListVersions
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR

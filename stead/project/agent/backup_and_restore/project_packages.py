@@ -7,11 +7,11 @@ from pathlib import Path
 
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.agent import commands
-from stead.hosts.agent.channel import Channel
-from stead.hosts.backups import databases
-from stead.hosts.backups.backup_settings import APPLICATION
-from stead.hosts.backups.kept_packages import link
+from stead.agent import commands
+from stead.agent.backups import databases
+from stead.agent.backups.backup_settings import APPLICATION
+from stead.agent.backups.kept_packages import link
+from stead.agent.channel import Channel
 from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
 from stead.hosts.protocol import PACKAGES_DIR
 from stead.project.agent import keys, projects

@@ -13,14 +13,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from stead.hosts.agent import commands
-from stead.hosts.agent.channel import Channel
-from stead.hosts.backups import kept_packages
-from stead.hosts.backups.backup_location import BackupPlace
-from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.log_catalog import LOG_SUFFIX
-from stead.hosts.backups.programs import DiskGuard
-from stead.hosts.backups.restic import Repository
+from stead.agent import commands
+from stead.agent.backups import kept_packages
+from stead.agent.backups.log_archive.repository import LogRepository
+from stead.agent.backups.log_catalog import LOG_SUFFIX
+from stead.agent.backups.programs import DiskGuard
+from stead.agent.backups.restic import Repository
+from stead.agent.channel import Channel
+from stead.hosts.backup_location import BackupPlace
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore import project_packages
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost

@@ -8,11 +8,11 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-from stead.hosts.agent.channel import Channel
-from stead.hosts.backups.backup_settings import StagedBackup
-from stead.hosts.backups.database_backups import sqlite
-from stead.hosts.backups.log_archive.repository import LogRepository
-from stead.hosts.backups.staging import RESTORE_PURPOSE, StagingArea
+from stead.agent.backups.backup_settings import StagedBackup
+from stead.agent.backups.database_backups import sqlite
+from stead.agent.backups.log_archive.repository import LogRepository
+from stead.agent.backups.staging import RESTORE_PURPOSE, StagingArea
+from stead.agent.channel import Channel
 from stead.hosts.protocol import JOURNAL_FILE, PROJECTS_DIR
 from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.backup_and_restore.backups import open_data_set

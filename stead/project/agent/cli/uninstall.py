@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hart.root import DEFAULT_ROOT
-from stead.hosts.agent.lock import take_lock
+from stead.agent.lock import take_lock
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.protocol import LOCK_PATH
 from stead.project.agent.uninstall import find_installation, remove_stead

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
-from stead.hosts.agent.channel import Channel
-from stead.hosts.backups.database_backups import postgresql
-from stead.hosts.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.backups.database_backups import postgresql
+from stead.agent.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.channel import Channel
 from stead.hosts.database import sql_script
 from stead.hosts.database.operations import (
     DatabaseLogin,

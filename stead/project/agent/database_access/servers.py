@@ -11,12 +11,12 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
-from stead.hosts.agent.channel import Channel
-from stead.hosts.agent.root import ROOT
-from stead.hosts.backups import databases
-from stead.hosts.backups.backup_settings import GroupSettings
-from stead.hosts.backups.database_backups import mariadb, postgresql, redis
-from stead.hosts.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.backups import databases
+from stead.agent.backups.backup_settings import GroupSettings
+from stead.agent.backups.database_backups import mariadb, postgresql, redis
+from stead.agent.backups.programs import DiskGuard, ProgramRunner
+from stead.agent.channel import Channel
+from stead.agent.root import ROOT
 from stead.hosts.database.operations import (
     BoundDatabase,
     DatabaseLogin,

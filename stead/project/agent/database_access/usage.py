@@ -10,9 +10,9 @@ from typing import Final
 from hart.image.rules import CACHE_PATH
 from hart.image.settings import is_within
 from hart.image.store import ImageStore
-from stead.hosts.agent.root import ROOT
-from stead.hosts.backups.database_backups import mariadb, postgresql, redis, sqlite
-from stead.hosts.backups.programs import ProgramRunner
+from stead.agent.backups.database_backups import mariadb, postgresql, redis, sqlite
+from stead.agent.backups.programs import ProgramRunner
+from stead.agent.root import ROOT
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.database_access.servers import create_runner
 from stead.project.agent_protocol.database_operations import (

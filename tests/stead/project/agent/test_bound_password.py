@@ -1,6 +1,6 @@
 import pytest
 
-from stead.hosts.backups.backup_settings import GroupSettings
+from stead.agent.backups.backup_settings import GroupSettings
 from stead.hosts.database.operations import BoundDatabase
 from stead.project.agent.database_access.servers import find_bound_password
 from steadlib.errors import NotFoundError

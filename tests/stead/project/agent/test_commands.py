@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hart.archive.tar_sink import open_tar_sink
-from stead.hosts.agent.old_builds import delete_old_builds
+from stead.agent.old_builds import delete_old_builds
 from stead.hosts.connection import Agent
 from stead.hosts.operations import Pack, TidyBuilds, Unpack
 from stead.hosts.plan_files import stream_archive

@@ -8,7 +8,7 @@ import pytest
 from builder.workspace.installed import lock_releases
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from stead.hosts.agent.old_builds import delete_old_builds
+from stead.agent.old_builds import delete_old_builds
 from stead.hosts.operations import TidyBuilds
 from stead.project.agent import projects
 from stead.project.agent_protocol.operations import MarkSent, Prune

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.hosts.backups import local_keys
+from stead.hosts import backup_keys as local_keys
 from stead.project.steps import backups
 from steadlib.errors import UsageError
 from supervisor.model.backups.backup_state import BackupState

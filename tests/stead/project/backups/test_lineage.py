@@ -8,8 +8,8 @@ holds what a command knows about the current generation.
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.backups.backup_catalog import Snapshot, choose_expired
-from stead.hosts.backups.newest_backup import (
+from stead.agent.backups.backup_catalog import Snapshot, choose_expired
+from stead.agent.backups.newest_backup import (
     LISTED_BACKUPS_MAX,
     Lineage,
     choose_backup,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stead.hosts.backups import restore_time
+from stead.hosts import restore_time
 from stead.project.cli.backup import parse_target
 from stead.project.configuration.project_file import Project
 from stead.project.restoring import moments

@@ -8,7 +8,7 @@ import os
 import sys
 from importlib.machinery import PathFinder
 
-VISITS = "stead.fleet.outside.visits"
+VISITS = "stead.apply.outside.visits"
 
 
 def run_in_lab(function):

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from hart.keys.format import generate_signing_pair
 from hart.toml import dumps
-from stead.fleet.aws_roles import DISK_MIN_GIB, NUMBER_LIMITS
+from stead.files.aws_roles import DISK_MIN_GIB, NUMBER_LIMITS
 from tests.support.sim.fleet.aws import SERVICE_ROLES
 from tests.support.sim.fleet.data_worker import LOCATION
 from tests.support.sim.fleet.fleet import RING, TIMESTAMP, Fleet

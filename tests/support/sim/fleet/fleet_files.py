@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 import stead
-from stead.fleet.ring import Ring
+from stead.apply.ring import Ring
 from supervisor.api.commands.configuration.config_secret import name_secret_in_use
 from supervisor.fleet.messages import PublishFleet
 from supervisor.model.secrets import sealed

@@ -8,7 +8,7 @@ import pytest
 
 from stead.aws.template.fleet import Fleet as Stack
 from stead.aws.template.user_data import list_supervisor_options
-from stead.fleet.fleet_file import parse_fleet_file
+from stead.files.fleet_file import parse_fleet_file
 from supervisor.cli.host import sup_run
 from supervisor.model.lock.operators_file import parse_operators
 from tests.support.sim.fleet.aws import ACCOUNT, SNAPSHOT_URL

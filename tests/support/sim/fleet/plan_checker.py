@@ -8,10 +8,11 @@ from typing import Any, Final
 
 import pytest
 
-from stead.fleet import plan_output, plan_steps
-from stead.fleet.executor import Executor
-from stead.fleet.fleet_plan import FleetPlan
-from stead.fleet.plan_lines import PlanLine
+from stead.apply import output as plan_output
+from stead.apply.executor import Executor
+from stead.plan import steps as plan_steps
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.lines import PlanLine
 from supervisor.base.control.messages import Request
 from supervisor.cli import options
 from supervisor.fleet.fleet_view import read_view
@@ -67,7 +68,7 @@ class PlanChecker:
         def run_step(executor: Executor, step: plan_steps.Step) -> None:
             self._check_step(executor, step)
 
-        monkeypatch.setattr("stead.fleet.apply.show_plan", record_plan)
+        monkeypatch.setattr("stead.apply.outline.show_plan", record_plan)
         monkeypatch.setattr(plan_output, "show_plan_lines", record_lines)
         monkeypatch.setattr(options, "send_through", self._check_request)
         monkeypatch.setattr(Executor, "run_step", run_step)

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.backups import programs
-from stead.hosts.backups.copy_server import CopyServer, format_authorization
-from stead.hosts.backups.programs import DiskGuard
-from stead.hosts.backups.restic import Repository
+from stead.agent.backups import programs
+from stead.agent.backups.copy_server import CopyServer, format_authorization
+from stead.agent.backups.programs import DiskGuard
+from stead.agent.backups.restic import Repository
 from stead.project.agent.archiver.copier import Copier, Source
 from steadlib.errors import DeniedError, UnavailableError
 

@@ -1,0 +1,1 @@
+"""Everything that runs on a host besides its supervisor: the agent's operations, and backups."""

@@ -1,0 +1,34 @@
+"""Obtain the access to a backup location that the hosts of a fleet share."""
+
+from __future__ import annotations
+
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+from stead.hosts.backup_access import SftpServer, create_ssh_key, read_bucket_credentials
+from stead.hosts.backup_location import BackupPlace
+from supervisor.model.backups.tasks import Access, SftpAddress, SftpLogin
+
+
+def obtain_access(place: BackupPlace, fleet: str) -> str:
+    """Return the access as JSON. For SFTP, the user's own login authorizes a new key."""
+    access = Access()
+    if place.kind == "bucket":
+        access = Access(credentials=read_bucket_credentials())
+    elif place.kind == "host":
+        access = Access(sftp=_authorize_new_key(place, fleet))
+    return msgspec.json.encode(access).decode()
+
+
+def _authorize_new_key(place: BackupPlace, fleet: str) -> SftpLogin:
+    with tempfile.TemporaryDirectory() as directory, closing(SftpServer(place)) as server:
+        path = Path(directory, "key")
+        server.authorize(create_ssh_key(path, fleet))
+        return SftpLogin(
+            server=SftpAddress(**server.config),
+            host_keys=server.read_host_keys(),
+            private_key=path.read_text(),
+        )

@@ -1,0 +1,238 @@
+"""Add a file's backups to it: the secrets that give hosts their access, and what has been saved.
+
+Each backed-up service has two implied secrets, its *key* and the *access* to the location. A
+service is *unprovided* if none of its hosts can get its key from the ring. That is the case for a
+new service, for a new location, and after all of its hosts are lost.
+
+Only unprovided services need the fleet's backup key. The command then reads their newest backups,
+which proves the key and the access, and returns the secrets and releases that the ring has lost.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from stead.apply import backup_keys as keys
+from stead.apply.backup_access import obtain_access
+from stead.apply.ring import Ring
+from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
+from stead.files.data_keys import ACCESS_SECRET
+from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
+from stead.hosts import backup_keys as local_keys
+from stead.hosts.backup_access import BUCKET_ADVICE
+from stead.hosts.backup_location import BackupPlace
+from stead.plan import placement
+from stead.plan.ring_state import RingState
+from stead.plan.secrets.inputs import Inputs
+from steadlib.cli.console import warn
+from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
+from steadlib.listing import summarize_names
+from supervisor.fleet.core.backup_rules import get_key_group
+from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
+from supervisor.fleet.data.messages import InspectBackups
+from supervisor.model.backups.tasks import Location, NewestBackup
+from supervisor.model.secrets.versions import choose_next_version, name_version
+
+
+def name_key_secret(service: str) -> str:
+    return f"backup_key_{service}"
+
+
+def list_backed_up(fleet: FleetWithBackups) -> tuple[str, ...]:
+    """Return the services to back up. A host that only claims its role cannot be given a key."""
+    return tuple(
+        name
+        for name, service in sorted(fleet.services.items())
+        if fleet.backups.place and not service.data.is_disposable
+        if fleet.list_hosts(service.roles) or fleet.aws_roles.keys() & service.roles
+    )
+
+
+def declare_backups(
+    fleet: FleetWithBackups, fingerprint: str, access_name: str
+) -> FleetWithBackups:
+    """Return the file with the declaration of its backups, and with their secrets."""
+    place = fleet.backups.place
+    backups = DeclaredBackups(
+        place=place,
+        schedule=fleet.backups.schedule,
+        key_name=fingerprint,
+        access_name=access_name,
+        services=list_backed_up(fleet),
+    )
+
+    def build_secret(services: Iterable[str], key: str) -> SecretEntry:
+        places = (
+            SecretKey(get_key_group(name), key, fleet.services[name].roles) for name in services
+        )
+        return SecretEntry(keys=tuple(places), is_for_backups=True)
+
+    secrets = {
+        name_key_secret(name): build_secret([name], fingerprint) for name in backups.services
+    }
+    if backups.services:
+        secrets[ACCESS_SECRET] = build_secret(backups.services, backups.access_name)
+    variables = set(map(to_variable, secrets))
+    for name in (name for name in fleet.secrets if to_variable(name) in variables):
+        cause = "has the name of a secret that Stead needs for backups"
+        raise ConfigError(f"{fleet.source} [secret.{name}]", cause, next="rename the table")
+    return replace(
+        fleet,
+        declared_backups=backups,
+        secrets=fleet.secrets | secrets,
+        implied_secrets=tuple(secrets),
+    )
+
+
+class BackupPreparation:
+    """The preparation for one apply. It changes nothing in the ring."""
+
+    def __init__(
+        self,
+        ring: Ring,
+        fleet: FleetWithBackups,
+        state: RingState,
+        setup: placement.HostSetup,
+        *,
+        rotated_secrets: Sequence[str],
+        is_dry_run: bool,
+    ) -> None:
+        self._ring, self._fleet, self._is_dry_run = ring, fleet, is_dry_run
+        self._earlier = state.fleet.declaration.backups
+        self._place = BackupPlace.parse(fleet.backups.place)
+        self._rotated_secrets = rotated_secrets
+        self._stack = setup.stack
+        self._inputs = Inputs(
+            fleet=CompletedFleet.start_from(fleet),
+            declaration=Declaration(hosts=placement.build_layout(fleet, state, setup).hosts),
+            state=state,
+            sockets=frozenset(filter(ring.has_socket_of, state.members)),
+        )
+
+    def run(self) -> FleetWithBackups:
+        fleet, earlier = self._fleet, self._earlier
+        for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
+            advice = f"to change that, set another backup-to, and a new {local_keys.KEY_VARIABLE}"
+            raise UsageError(f"secret {name}", "follows from the fleet's backup key", next=advice)
+        if self._stack is not None and self._is_dry_run:
+            return self._plan_without_key()
+        stack_key = self._stack.backup_key if self._stack else ""
+        available = keys.list_available_keys(fleet.name, stack_key)
+        matching = [key for key in available if keys.compute_fingerprint(key) == earlier.key_name]
+        if earlier.place != fleet.backups.place:
+            return self._begin_location(matching or available)
+        fleet = declare_backups(fleet, earlier.key_name, self._name_access())
+        unprovided = self._list_unprovided(fleet)
+        if unprovided and not matching:
+            problem = "the available one is another" if available else "this machine lacks it"
+            raise UsageError(
+                f"the backup key of {fleet.name}",
+                f"is needed for {summarize_names(unprovided)}, but {problem}",
+                next=keys.advise_key(fleet.name),
+            )
+        return self._provide(fleet, matching[0] if matching else "", unprovided)
+
+    def _name_access(self) -> str:
+        """Return the name of the credentials for the location, which a rotation changes."""
+        place, earlier, facts = self._fleet.backups.place, self._earlier, self._inputs.state.facts
+        first_name = f"access-{hashlib.sha256(place.encode()).hexdigest()[:12]}"
+        if ACCESS_SECRET in self._rotated_secrets:
+            return name_version(first_name, choose_next_version([earlier.access_name], facts.now))
+        return earlier.access_name if earlier.place == place else first_name
+
+    def _plan_without_key(self) -> FleetWithBackups:
+        """Return the file for a caller who may only plan, and therefore cannot read any backup."""
+        fingerprint = self._earlier.key_name or keys.compute_fingerprint("")
+        fleet = declare_backups(self._fleet, fingerprint, self._name_access())
+        names = [*map(name_key_secret, self._list_unprovided(fleet))]
+        if not names and ACCESS_SECRET not in self._rotated_secrets:
+            return fleet
+        return replace(fleet, provided_values=dict.fromkeys([*names, ACCESS_SECRET], ""))
+
+    def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
+        """Use the first key that fits the location. Without any, a new one must fit."""
+        if not candidates and not self._is_dry_run:
+            keys.refuse_unkept_key(self._fleet)
+        *preferred, last = candidates or [local_keys.generate_key()]
+        for key in preferred:
+            try:
+                return self._provide_all(key)
+            except DeniedError:
+                continue
+        fleet = self._provide_all(last)
+        if not candidates and not self._is_dry_run:
+            keys.save_new_key(fleet.name, last)
+        return fleet
+
+    def _provide_all(self, key: str) -> FleetWithBackups:
+        fleet = declare_backups(self._fleet, keys.compute_fingerprint(key), self._name_access())
+        return self._provide(fleet, key, fleet.declared_backups.services)
+
+    def _list_unprovided(self, fleet: FleetWithBackups) -> list[str]:
+        return [
+            name
+            for name in fleet.declared_backups.services
+            if name not in self._earlier.services
+            or not self._is_readable(fleet.secrets[name_key_secret(name)].keys[0])
+        ]
+
+    def _is_readable(self, key: SecretKey) -> bool:
+        return self._inputs.find_secret(key) is not None and not self._inputs.is_lost(key)
+
+    def _provide(
+        self, fleet: FleetWithBackups, key: str, services: Sequence[str]
+    ) -> FleetWithBackups:
+        values = {name_key_secret(name): keys.derive_service_key(key, name) for name in services}
+        is_rotated = ACCESS_SECRET in self._rotated_secrets
+        if not fleet.declared_backups.services or not (services or is_rotated):
+            return fleet
+        reader = "" if is_rotated or self._place.kind == "folder" else self._find_reader()
+        if not reader:
+            if self._is_dry_run and self._place.kind == "host":
+                warn("a dry run does not read the backups, because it authorizes no SFTP key")
+                return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
+            has_access = self._stack is not None and self._stack.uses_instance_roles
+            values[ACCESS_SECRET] = "{}" if has_access else obtain_access(self._place, fleet.name)
+        saved, unread = {}, []
+        for name in services:
+            location = Location(
+                place=fleet.backups.place,
+                key=values[name_key_secret(name)],
+                access=values.get(ACCESS_SECRET, ""),
+            )
+            if not (host := reader or self._choose_host(name)):
+                unread.append(name)  # Reading them needs a host's control socket.
+            elif backup := self._inspect(name, location, host):
+                saved[name] = backup
+        return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
+
+    def _find_reader(self) -> str:
+        """Return a host that has the access and whose control socket is at hand, or ""."""
+        inputs, earlier = self._inputs, self._earlier
+        if earlier.place != self._fleet.backups.place:
+            return ""
+        groups = (inputs.state.get_group(get_key_group(name)) for name in earlier.services)
+        secrets = filter(None, (group.secrets.get(earlier.access_name) for group in groups))
+        readers = {reader for secret in secrets for reader in secret.readers}
+        return min(filter(inputs.state.is_reachable, readers & inputs.sockets), default="")
+
+    def _choose_host(self, service: str) -> str:
+        inputs = self._inputs
+        hosts = placement.list_pinned(inputs.declaration, self._fleet.services[service].roles)
+        return inputs.choose_contact(hosts & inputs.sockets or inputs.sockets) or ""
+
+    def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
+        request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
+        try:
+            return self._ring.send_to(host, request)
+        except DeniedError as error:
+            error.next = f"{keys.advise_key(self._fleet.name)}; or set another backup-to or name"
+            raise
+        except SteadError as error:
+            error.cause += "; nothing was published"
+            if self._place.kind == "bucket":
+                error.next = f"{BUCKET_ADVICE}; {error.next}" if error.next else BUCKET_ADVICE
+            raise

@@ -1,0 +1,156 @@
+"""Carry out the steps of a fleet's plan, in their order, and nothing else.
+
+Every write of `stead apply` to the ring is made here. The first error ends the run. Each step
+follows from the ring's state, so the plan of the next command has whatever remains.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from contextlib import suppress
+from typing import assert_never
+
+from stead.apply.final_checks import check_requirements, check_visits
+from stead.apply.group_validation import stage_configs
+from stead.apply.options import ApplyOptions
+from stead.apply.progress_log import ProgressLog
+from stead.apply.secret_requests import SecretRunner
+from stead.apply.takeover import take_over
+from stead.apply.target import Target
+from stead.plan import steps as plan_steps
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.steps import CertificateStep, CheckStep, LoginStep, SecretStep, Step
+from steadlib.cli.console import say, warn
+from steadlib.errors import ConflictError, SteadError, UnavailableError, joined
+from steadlib.listing import summarize_names
+from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
+from supervisor.cli.options import get_login_name
+from supervisor.fleet.core.outcome import judge
+from supervisor.fleet.messages import AwaitFleet, FleetStatus, PublishFleet
+from supervisor.model.messages.file import UploadFile
+from supervisor.model.messages.host_file import RestoreDocument
+
+
+class Executor:
+    """One run of a plan. `revision` and `status` have the results of the steps so far."""
+
+    def __init__(self, target: Target, plan: FleetPlan, options: ApplyOptions) -> None:
+        self._target, self._ring, self._plan, self._options = target, target.ring, plan, options
+        self._log = ProgressLog()
+        self._secrets: SecretRunner | None = None
+        self.revision = plan.state.fleet.revision
+        self.status: FleetStatus | None = None
+
+    def run(self) -> None:
+        for step in self._plan.steps:
+            self.run_step(step)
+
+    def run_step(self, step: Step) -> None:
+        if isinstance(step, plan_steps.TakeOverServices):
+            take_over(self._ring, step)
+        elif isinstance(step, SecretStep):
+            self._change_secrets(step)
+        elif isinstance(step, CertificateStep):
+            with self._log.running(*step.lines):
+                self._change_certificates(step)
+        elif isinstance(step, plan_steps.RestoreGroupFiles):
+            with self._log.running(*step.lines):
+                self._restore_files(step)
+        elif isinstance(step, LoginStep):
+            assert self._target.logins is not None
+            self._target.logins.run(step)
+        elif isinstance(step, plan_steps.PublishRevision):
+            self._publish(step)
+        elif isinstance(step, CheckStep):
+            self._check(step)
+        elif isinstance(step, plan_steps.DeleteOldBuilds):
+            self._delete_builds(step)
+        elif isinstance(step, plan_steps.FinishCloudStack):
+            assert self._target.stack is not None
+            self._target.stack.finish()
+        else:
+            assert_never(step)
+
+    def _change_secrets(self, step: SecretStep) -> None:
+        if self._secrets is None:  # The runner keeps the new values from one step to the next.
+            self._secrets = SecretRunner(self._ring, step.secrets, self._log)
+        match step:
+            case plan_steps.StoreSecrets():
+                self._secrets.prepare(can_prompt=self._options.can_prompt)
+            case plan_steps.GrantSecretAccess():
+                self._secrets.grant_access()
+            case plan_steps.RemoveSecretAccess():
+                self._secrets.remove_access()
+            case _:
+                assert_never(step)
+
+    def _change_certificates(self, step: CertificateStep) -> None:
+        match step:
+            case plan_steps.DiscardCertificates():
+                from stead.hosts.certificates import discard_secrets  # This import is slow.
+
+                discard_secrets(self._ring, step.lost_keys, step.stored_keys)
+            case plan_steps.ShareCertificate():
+                self._ring.send_to(step.member_id, step.request)
+            case plan_steps.SetCertificateAuthority():
+                try:
+                    self._ring.choose_authority(step.member_id, step.choice)
+                except UnavailableError as error:
+                    error.next = "check DNS, port 80 and certificates in [fleet]"
+                    raise
+            case _:
+                assert_never(step)
+
+    def _restore_files(self, step: plan_steps.RestoreGroupFiles) -> None:
+        ring, group = self._ring, step.group
+        for name, content in step.files.items():
+            ring.send(UploadFile(group=group, name=name, data=b64decode(content), wait_s=0))
+        # A certificate's secret can only be stored while no document describes it.
+        for key, value in step.secrets.items():
+            readers = fetch_named_readers(ring.send, group, key, step.readers)
+            ring.send(seal_value(key, value, readers, by=get_login_name(), at=step.stamp))
+        for name, body in step.documents.items():
+            with suppress(ConflictError):  # An interrupted command has restored it.
+                ring.send(RestoreDocument(key=f"group/{group}/{name}", body=b64decode(body)))
+
+    def _publish(self, step: plan_steps.PublishRevision) -> None:
+        clone = self._options.clone
+        stage_configs(self._ring, step.new_configs)
+        request = PublishFleet(
+            declaration=step.declaration,
+            expected_revision=step.expected_revision,
+            summary=summarize_names(list(map(str, self._plan.list_lines()))),
+            checkout=clone.checkout if clone is not None else None,
+            groups=step.groups,
+            retry=step.retry,
+            successors=step.successors,
+        )
+        self.revision = self._ring.send(request)
+        if self.revision != step.expected_revision:
+            say(f"published revision {self.revision}")
+
+    def _check(self, step: CheckStep) -> None:
+        match step:
+            case plan_steps.AwaitHosts():
+                self._ring.send(AwaitFleet(revision=self.revision, wait_s=step.wait_s))
+            case plan_steps.RefuseRolledBackGroups():
+                subject = f"revision {self.revision} of the fleet"
+                if error := judge(subject, list(step.findings), lasted_s=0).build_error(0):
+                    raise error
+            case plan_steps.ReportFailedHosts():
+                raise joined(step.errors)
+            case plan_steps.CheckRequirements():
+                self.status = check_requirements(self._ring, step.fleet, self.revision, step.wait_s)
+            case plan_steps.VisitFromOutside():
+                assert self.status is not None
+                check_visits(self._ring, self.status, self.revision)
+            case _:
+                assert_never(step)
+
+    def _delete_builds(self, step: plan_steps.DeleteOldBuilds) -> None:
+        depot = self._target.machines.own_depot
+        assert depot is not None
+        try:
+            depot.delete(step.releases)
+        except SteadError as error:
+            warn(f"old releases stay in the depot: {error}")

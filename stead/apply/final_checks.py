@@ -1,0 +1,88 @@
+"""End an apply with the verdict that `stead status` shows.
+
+A fleet that matches its file can still fail its users. The command therefore waits for the
+certificates, and succeeds only if every requirement is met.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from stead.apply.checked_status import NO_VERDICT, add_visits, lacks_verdict
+from stead.apply.ring import Ring
+from stead.files.fleet_file import FleetFile
+from stead.hosts.site_settings import DEFAULT_AUTHORITY
+from stead.plan.certificates import needs_certificates
+from steadlib.cli.console import warn
+from steadlib.errors import ServiceError, UnavailableError
+from supervisor.base.domain_names import can_be_certified
+from supervisor.fleet.core.state import Problem
+from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
+from supervisor.health.core.observations import ProblemKind
+from supervisor.health.core.problems import is_failure, is_unmet
+
+# The error names the first problems, and `stead status` has the rest.
+PROBLEMS_MAX: Final = 3
+
+
+def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
+    """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
+    certificate_error = _await_certificates(ring, fleet)
+    status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
+    # Such a host does not wait, so its failures may be passing. If it has none, the remaining steps
+    # run before `check_visits` reports the missing verdict.
+    if lacks_verdict(status) and _list_unmet(status):
+        raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
+    if certificate_error and any(map(is_failure, status.problems)):
+        # The certificate may have been issued just now, and be on its way to the proxies.
+        status = ring.send(CheckFleetStatus(wait_s=wait_s))
+    for problem in status.problems:
+        if problem.kind == ProblemKind.NOTICE:
+            warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
+    unmet = _list_unmet(status)
+    if certificate_error and unmet and not is_failure(unmet[0]):
+        raise certificate_error
+    if unmet:
+        raise _build_error(unmet, revision)
+    return status
+
+
+def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
+    """Raise an error, as `check_requirements` does, unless this machine reaches the fleet."""
+    if unmet := _list_unmet(add_visits(status, has_logins=ring.client.has_logins)):
+        raise _build_error(unmet, revision)
+
+
+def _list_unmet(status: FleetStatus) -> list[Problem]:
+    return sorted(filter(is_unmet, status.problems), key=lambda problem: not is_failure(problem))
+
+
+def _await_certificates(ring: Ring, fleet: FleetFile) -> UnavailableError | None:
+    """Wait for the certificates that the hosts order by themselves, and return the first error."""
+    if not needs_certificates(fleet):
+        return None
+    from stead.hosts.certificates import await_certificate  # This import is slow.
+
+    authority, errors = fleet.certificates or DEFAULT_AUTHORITY, []
+    for service in fleet.services.values():
+        is_served = service.spec.should_run and bool(fleet.list_hosts(service.roles))
+        for domain in service.site.domains if is_served else ():
+            if can_be_certified(domain) and "*" not in domain:
+                try:
+                    await_certificate(ring, domain, authority, retry_step="apply the file again")
+                except UnavailableError as error:
+                    errors.append(error)
+    return errors[0] if errors else None
+
+
+def _build_error(problems: Sequence[Problem], revision: int) -> ServiceError | UnavailableError:
+    first = problems[0]
+    error_type = ServiceError if is_failure(first) else UnavailableError
+    lines = "; ".join(problem.text for problem in problems[:PROBLEMS_MAX])
+    return error_type(
+        f"revision {revision} of the fleet",
+        f"is deployed, but has not passed its checks: {lines}",
+        next=first.next_step,
+        hosts=sorted({host for problem in problems for host in problem.hosts}),
+    )

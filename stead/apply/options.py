@@ -1,0 +1,25 @@
+"""The options of `stead apply`, which a rollback and the removal of a host also use."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from stead.apply.commits import Clone
+from stead.apply.packages.releases import BuildOptions
+
+
+class ApplyOptions(Struct, frozen=True, kw_only=True):
+    root: str | None
+    dry_run: bool
+    yes: bool
+    can_prompt: bool
+    as_json: bool
+    wait_s: float
+    rotated_secrets: tuple[str, ...] = ()
+    earlier_secrets: dict[str, int] = {}  # For a rollback, the version of each GROUP:KEY.
+    retry: bool = False
+    clone: Clone | None = None  # None if the file is not in Git.
+    builds: BuildOptions = BuildOptions()
+    may_undo: bool = False  # Whether the user has asked for an older commit, as in a rollback.
+    expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
+    is_fleet_locked: bool = False  # Whether the caller holds the fleet's lock.

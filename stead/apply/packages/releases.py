@@ -1,0 +1,535 @@
+"""Find or build the release of each plan, and make sure that the depot has every release.
+
+For each plan, the first of these applies:
+
+1. The command names the release, as a rollback does.
+2. Another environment has built the same sources, and the command promotes from it.
+3. The fleet has built the same sources (see plan/records.py), and the depot, a host or a
+   backup has them.
+4. The plan is built.
+
+A running PostgreSQL keeps its collation library in each case (see collation.py).
+
+Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
+A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
+
+A *plan* is a service's build recipe. A `Build` records which release was built from which hash of
+the sources, and `Records` has the builds and the keys that have signed them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from builder.execution.faults import Fault
+from hart.ident import Ident
+from hart.target import host_target
+from stead.apply.packages.collation import (
+    Server,
+    build_change_error,
+    fetch_collation,
+    find_server,
+    list_holds,
+)
+from stead.apply.packages.machines import BuildMachines, HostAccess
+from stead.apply.ring import Ring
+from stead.files.completed_fleet import FleetWithBackups
+from stead.files.fleet_file import make_unbuilt_ident
+from stead.files.refusals import refuse_all
+from stead.plan.implied.durability import needs_durable_release
+from stead.plan.implied.standbys import needs_synchronous_release, refuse_asynchronous_promotion
+from stead.plan.lines import PlanLine
+from stead.plan.records import (
+    DeployerKey,
+    Records,
+    add_saved_records,
+    read_records,
+    update_records,
+)
+from stead.plan.ring_state import RingState
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
+from steadlib.listing import summarize_names
+from steadlib.spelling import did_you_mean
+from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
+
+if TYPE_CHECKING:
+    from stead.apply.packages.sources import Sources
+
+
+class Promotion(NamedTuple):
+    """Another environment, whose builds this one takes."""
+
+    name: str
+    records: Records
+    hosts: HostAccess
+    accepted_releases: Collection[str]
+
+
+class BuildOptions(Struct, frozen=True, kw_only=True):
+    """What the command line says about builds.
+
+    Attributes:
+        rebuilt: The services to build even if their sources are unchanged.
+        accepted: The omissions of generated plans that the user accepts.
+        pinned: The releases to use instead of those of the sources, by service.
+    """
+
+    rebuilt: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+    sandbox: bool = True
+    pinned: Mapping[str, str] = {}
+    promotion: Promotion | None = None
+
+
+class Releases(Struct, frozen=True, kw_only=True):
+    """The outcome. A dry run shows `steps`, and a real run has already made them."""
+
+    idents: Mapping[str, Ident] = {}  # By service.
+    records: Records = Records()
+    source_paths: tuple[Path, ...] = ()
+    lines: tuple[PlanLine, ...] = ()
+    notes: tuple[str, ...] = ()
+    drift: tuple[str, ...] = ()
+
+
+def refuse_edits(name: str, edits: Sequence[str]) -> None:
+    if edits:
+        cause = f"have changed during the build: {summarize_names(edits)}"
+        advice = "apply the file again; if the build writes these files, let Git ignore them"
+        raise ConflictError(f"the sources of {name}", cause, next=advice)
+
+
+def describe_ignored_files(name: str, sources: Sources, *, has_ignored_files: bool) -> str:
+    """Return why unchanged sources need a build, or refuse one that would lack generated files."""
+    may_lack_them = sources.is_built_in_place or not has_ignored_files
+    if sources.work_files and may_lack_them and not sources.local_files:
+        return "its installed packages or other files that Git ignores differ"
+    if not sources.local_files:
+        raise ConflictError(
+            f"the sources of {name}",
+            "lack the files that Git ignores, which their release contains",
+            next=f"generate those files; or to deploy without them, add --rebuild {name}",
+        )
+    return f"the files that Git ignores differ: {summarize_names(sorted(sources.local_files))}"
+
+
+def list_sources(records: Records, release: str) -> set[str]:
+    return {build.sources for build in records.builds if build.release == release}
+
+
+class ReleaseFinder:
+    """The search for one file's releases. `systems` has each service's hosts, by their keys."""
+
+    def __init__(
+        self,
+        fleet: FleetWithBackups,
+        ring: Ring,
+        state: RingState,
+        machines: BuildMachines,
+        systems: Mapping[str, Mapping[str, HostSystem]],
+        options: BuildOptions,
+        *,
+        is_dry_run: bool,
+    ) -> None:
+        self._fleet, self._ring, self._state, self._machines = fleet, ring, state, machines
+        self._systems, self._options, self._is_dry_run = systems, options, is_dry_run
+        self._records = add_saved_records(
+            read_records(state.fleet.declaration, fleet.origin_keys),
+            map(fleet.read_saved_record, fleet.saved),
+            fleet.origin_keys,
+        )
+        self._keys: dict[str, DeployerKey] = dict(self._records.keys)
+        self._sources: dict[str, Sources] = {}  # By service.
+        self._builds_by_hash: dict[str, Build | None] = {}
+        self._lines: list[PlanLine] = []
+        self._notes: list[str] = []
+        self._drift: list[str] = []
+        self._missing: set[str] = set()  # The releases that the depot lacks.
+        self._built: set[str] = set()  # The releases that this command has built.
+
+    def has_new_sources(self) -> bool:
+        return any(self._find_recorded(name) is None for name in sorted(self._fleet.plans))
+
+    def run(self) -> Releases:
+        fleet, options = self._fleet, self._options
+        for name in sorted(set(options.rebuilt) - fleet.plans.keys()):
+            cause = f"is not a service with a plan{did_you_mean(name, fleet.plans)}"
+            raise UsageError(f"--rebuild {name}", cause)
+        recorded = {name: self._find_recorded(name) for name in sorted(fleet.plans)}
+        refuse_all(self._find_altered_values())
+        # The depot must also keep what runs now: `running` without a plan, and `previous` with one.
+        running = dict(self._list_running_releases())
+        candidates = [build.release for build in recorded.values() if build is not None]
+        previous = list(self._list_previous_builds())
+        candidates += [release for _, release in (*running.items(), *previous)]
+        self._missing = self._list_missing(candidates)
+        # A rebuild comes first, so that other services with the same plan get its result.
+        names = sorted(recorded, key=lambda name: name not in options.rebuilt)
+        builds = {name: self._provide(name, recorded[name]) for name in names}
+        for name, release in running.items():
+            channel = fleet.services[name].spec.channel
+            if release in self._missing and not self._restore(name, release, channel):
+                advice = f"stead pkg upload FILE --channel {channel}"
+                self._drift.append(f"{name}: the depot lacks {release}; next: {advice}")
+        for name, release in previous:
+            # A new host starts with the running release, and a failed change returns to it.
+            if release in self._missing:
+                self._restore(name, release)
+        refuse_all(self._find_collation_changes(builds))
+        current = [build for _, build in sorted(builds.items()) if build is not None]
+        return Releases(
+            idents={
+                name: Ident.parse_full(build.release) if build else self._make_placeholder(name)
+                for name, build in builds.items()
+            },
+            records=update_records(current, self._records, self._keys, fleet.origin_keys),
+            source_paths=tuple(path for item in self._sources.values() for path in item.paths),
+            lines=tuple(self._lines),
+            notes=tuple(self._notes),
+            drift=tuple(self._drift),
+        )
+
+    def _find_altered_values(self) -> Iterator[SteadError]:
+        """Check the hooks of each plan.sh. A pinned release has no sources, and is left out."""
+        shell_plans = [name for name, item in self._sources.items() if item.is_built_in_place]
+        if not shell_plans or not {Fault.PLAN_MISTAKES, "all"}.isdisjoint(self._options.accepted):
+            return
+        from stead.apply.packages.hook_values import find_altered_values  # This loads the builder.
+
+        for name in shell_plans:
+            yield from find_altered_values(self._fleet, name, self._choose_target(name))
+
+    # --- What the fleet has
+
+    def _find_recorded(self, name: str) -> Build | None:
+        """Return the build that the command names, or that of a service's sources, or None."""
+        builds = self._records.builds
+        if release := self._options.pinned.get(name):
+            for build in builds:
+                if build.release == release:
+                    return build
+            advice = "check out that revision's commit, and apply the file"
+            raise NotFoundError(f"release {release}", "is no longer recorded", next=advice)
+        # After a rebuild, the sources have two releases. The one that runs is listed first.
+        return next(filter(self._read_sources(name).is_source_of, builds), None)
+
+    def _read_sources(self, name: str) -> Sources:
+        """Hash a service's sources, once for all services with the same plan and target."""
+        plan, target = self._fleet.plans[name], self._choose_target(name)
+        for other, known in self._sources.items():
+            if (self._fleet.plans[other], self._choose_target(other)) == (plan, target):
+                return self._sources.setdefault(name, known)
+        self._sources[name] = self._hash_sources(name)
+        return self._sources[name]
+
+    def _hash_sources(self, name: str) -> Sources:
+        from stead.apply.packages.sources import read_sources  # This loads a part of the builder.
+
+        fleet, target = self._fleet, self._choose_target(name)
+        return read_sources(fleet.plans[name], fleet.origin, target, fleet.list_own_paths())
+
+    def _choose_target(self, name: str) -> str:
+        """Return the target of a service's hosts. Without any, it is that of the other hosts."""
+        targets = {system.target for system in self._systems[name].values()} - {""}
+        if len(targets) > 1:
+            raise ConflictError(
+                f"{self._fleet.source} [service.{name}]",
+                f"has hosts with different architectures: {', '.join(sorted(targets))}",
+                next="give each architecture its own role and service",
+            )
+        others = {host.system.target for host in self._state.fleet.hosts} - {""}
+        return min(targets or others, default=str(host_target()))
+
+    def _list_running_releases(self) -> Iterator[tuple[str, str]]:
+        """Yield the services without a plan that keep their release, and that release."""
+        if not self._machines.depot_url:
+            return
+        for name, service in self._fleet.services.items():
+            spec = service.spec
+            release = self._state.get_group(spec.service_group).release
+            if not release and name in self._fleet.saved:
+                release = self._fleet.saved[name].group.release
+            is_from_depot = name not in self._fleet.plans and spec.url is None
+            is_from_depot = is_from_depot and not is_bundled(spec.ident)
+            if release and is_from_depot and Ident.parse(release).satisfies(spec.ident):
+                yield name, release
+
+    def _list_previous_builds(self) -> Iterator[tuple[str, str]]:
+        """Yield each plan's declared and running releases, which differ until a change is done."""
+        declared = self._state.fleet.declaration.list_built_releases()
+        for name, service in self._fleet.services.items():
+            if name in self._fleet.plans:
+                running = self._state.get_group(service.spec.service_group).good_release
+                releases = filter(None, (declared.get(name), running))
+                yield from ((name, release) for release in releases)
+
+    def _list_missing(self, releases: Sequence[str]) -> set[str]:
+        if not releases:
+            return set()
+        url, authority = self._machines.depot_url, self._machines.depot_authority
+        request = CheckDepot(url=url, authority=authority, releases=sorted(set(releases)))
+        try:
+            missing = self._ring.send(request)
+        except SteadError as error:  # A change of a setting needs no depot.
+            if self._fleet.plans:
+                self._notes.append(f"the depot is not checked: {error}")
+            return set()
+        return set(missing)
+
+    # --- Providing a release
+
+    def _provide(self, name: str, recorded: Build | None) -> Build | None:
+        """Return a service's build, which is then in the depot, or None if a dry run lacks it."""
+        if name in self._options.pinned:
+            assert recorded is not None
+            if not self._is_available(name, recorded):
+                advice = "check out its commit, and apply the file to build it again"
+                cause = "is neither in the depot nor on a host"
+                raise NotFoundError(f"release {recorded.release}", cause, next=advice)
+            return recorded
+        key = self._sources[name].key + self._sources[name].local_hash
+        if key not in self._builds_by_hash:
+            self._builds_by_hash[key] = self._find_or_build(name, recorded)
+        return self._builds_by_hash[key]
+
+    def _find_or_build(self, name: str, recorded: Build | None) -> Build | None:
+        if name in self._options.rebuilt:
+            return self._build(name, "--rebuild asks for it")
+        if self._options.promotion is not None:
+            return self._promote(name, self._options.promotion)
+        sources = self._sources[name]
+        similar = [build for build in self._records.builds if build.sources == sources.key]
+        if recorded is None and similar:
+            has_ignored_files = any(build.has_ignored_files for build in similar)
+            reason = describe_ignored_files(name, sources, has_ignored_files=has_ignored_files)
+            return self._build(name, reason)
+        if recorded is None:
+            is_new = name not in self._state.fleet.declaration.list_built_releases()
+            return self._build(name, "it has no release yet" if is_new else "its sources differ")
+        if not self._is_available(name, recorded):
+            return self._build(name, f"neither the depot nor a host has {recorded.release}")
+        if sources.unknown and not self._options.sandbox:  # The sandbox hides such files.
+            return self._build(name, sources.unknown)
+        if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
+            if needs_durable_release(self._fleet, self._state, name):
+                return self._build(name, "its release cannot keep every write")
+            if any(map(self._is_due_for_standbys, self._list_sharers(name))):
+                return self._build(name, "its release can lose commits in a failover")
+            self._notes.append(
+                f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
+                f"to build it again: stead apply fleet.toml --rebuild {name}"
+            )
+        return recorded
+
+    def _is_due_for_standbys(self, name: str) -> bool:
+        """Return whether a PostgreSQL needs a new release, and its hosts are ready for that.
+
+        Hosts of an older Stead cannot name the collation. On AWS, only an apply upgrades them.
+        """
+        if not needs_synchronous_release(self._fleet, self._state, name):
+            return False
+        server = find_server(self._fleet, self._state, name)
+        return server is None or self._fetch_collation(server, server.release) is not None
+
+    def _list_sharers(self, name: str) -> list[str]:
+        """Return the services that get the same build as this one, including itself."""
+        key = self._sources[name].key
+        return [other for other, sources in self._sources.items() if sources.key == key]
+
+    def _is_available(self, name: str, build: Build) -> bool:
+        return build.release not in self._missing or self._restore(name, build.release)
+
+    def _restore(self, name: str, release: str, channel: str = "") -> bool:
+        """Copy a release from a host to the depot, and return whether that is possible."""
+        depot = self._machines.own_depot
+        archives = self._machines.find_copy(release, list(self._systems[name])) if depot else None
+        if depot is None or archives is None:
+            return False
+        self._record_line(
+            PlanLine(
+                "upload", release, f"the depot lacks it, and {archives.agent.shown_name} has it"
+            )
+        )
+        if not self._is_dry_run:
+            depot.store(archives, self._list_trusted_keys(), channel)
+        self._missing.discard(release)
+        return True
+
+    def _promote(self, name: str, promotion: Promotion) -> Build:
+        """Return another environment's build of the same sources, and copy it to this depot."""
+        key = self._sources[name].key
+        builds = [item for item in promotion.records.builds if item.sources == key]
+        if self._sources[name].local_files:  # A clean clone promotes whatever was tested.
+            builds = list(filter(self._sources[name].is_source_of, builds))
+        build = next(iter(builds), None)
+        if build is None:
+            raise NotFoundError(
+                f"the sources of {name}",
+                f"have no release in {promotion.name}",
+                next=f"check out the commit that {promotion.name} runs, or omit --from",
+            )
+        if build.release not in promotion.accepted_releases:
+            raise ConflictError(
+                f"release {build.release}",
+                f"is not running in good health in {promotion.name}, or is still rolling out",
+                next=f"apply this commit to {promotion.name} successfully first, or omit --from",
+            )
+        # Two builds that begin in the same second get the same ident.
+        own_sources = list_sources(self._records, build.release)
+        if own_sources and own_sources.isdisjoint(list_sources(promotion.records, build.release)):
+            raise ConflictError(
+                f"release {build.release}",
+                f"was built from other sources here than in {promotion.name}",
+                next=f"apply the file to {promotion.name} with --rebuild {name}, and try again",
+            )
+        if (
+            self._fleet.plans[name].is_shipped
+            and self._sources[name].local_hash != build.local_hash
+        ):
+            for service in self._list_sharers(name):
+                refuse_asynchronous_promotion(
+                    self._fleet, self._state, service, build.release, promotion.name
+                )
+        self._keys = {**promotion.records.keys, **self._keys}
+        if not self._list_missing([build.release]):
+            return build
+        depot = self._machines.own_depot
+        archives = promotion.hosts.find_copy(build.release, []) if depot else None
+        if depot is None or archives is None:
+            advice = f"apply the file to {promotion.name} first"
+            cause = f"is neither in this depot nor on a host of {promotion.name}"
+            raise NotFoundError(f"release {build.release}", cause, next=advice)
+        self._record_line(PlanLine("upload", build.release, f"{promotion.name} has it"))
+        if not self._is_dry_run:
+            depot.store(archives, self._list_trusted_keys())
+        return build
+
+    def _build(self, name: str, reason: str) -> Build | None:
+        """Build and upload a plan, and return its record, or None in a dry run."""
+        held_packages = tuple(dict.fromkeys(self._list_holds(name)))
+        self._record_line(
+            PlanLine("build", name, f"{reason}; plan: {self._fleet.plans[name].text}")
+        )
+        if self._is_dry_run:
+            return None
+        from stead.apply.packages import building, visibility  # Most commands build nothing.
+
+        self._machines.check_upload()
+        fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
+        if self._machines.own_depot is None and not fleet.plans[name].is_shipped:
+            previous = self._state.fleet.declaration.list_built_releases().get(name)
+            visibility.refuse_public_upload(fleet, previous, target)
+        job = building.BuildJob(
+            fleet, self._machines, name, target, self._systems[name], held_packages
+        )
+        ignored_sources = () if before.is_shipped else before.local_files
+        builder = job.open_builder(
+            self._options.accepted, ignored_sources, sandbox=self._options.sandbox
+        )
+        release = job.build(builder, force=name in self._options.rebuilt)
+        after = self._hash_sources(name)
+        # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
+        # Any other edit during the build would record the release under the wrong hash.
+        edits = before.list_edits(after, with_pins=False)
+        refuse_edits(name, before.omit_outputs(edits))
+        is_pinned = before.gains_only_conda_lock(after)
+        # Only a build in place writes ignored files. Any other edit needs another build.
+        built = after if after.is_built_in_place else before
+        if after.files != before.files and not is_pinned:
+            # The build has pinned a download or corrected a guess, or the user has edited the plan
+            # meanwhile. Only after an edit does the builder find something to do.
+            first_release, release = release, builder.build_application()
+            built = after
+            # These may be the build's output or the user's work, so the record excludes them.
+            if late_edits := after.list_edits(self._hash_sources(name)):
+                refuse_edits(name, before.omit_outputs(late_edits))
+                self._notes.append(
+                    f"{name} will be built again next time, because these files have changed: "
+                    f"{summarize_names(late_edits)}; if the build writes them, let Git ignore them"
+                )
+            is_pinned = release == first_release and not edits
+        archives, keys = job.read_result(builder, release)
+        for key_name, key in keys.items():
+            # Two deployers that create their keys in the same second get the same name.
+            if self._keys.setdefault(key_name, key).text != key.text:
+                raise ConflictError(
+                    f"your signing key {key_name}",
+                    "has the name of another key of the fleet",
+                    next=f"delete {builder.keys_dir}/{key_name}.*, and use --rebuild {name}",
+                )
+        if self._machines.own_depot is not None:
+            self._machines.own_depot.store(archives, self._list_trusted_keys())
+        else:
+            builder.upload([artifact.path for artifact in archives.artifacts])
+        self._built.add(release)
+        names = tuple(sorted(keys))
+        build = Build(
+            sources=after.key,
+            release=release,
+            keys=names,
+            local_hash=built.local_hash,
+            has_ignored_files=bool(built.local_files) and not after.is_shipped,
+        )
+        if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
+            self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
+            unpinned = replace(build, sources=before.key)
+            self._records = replace(self._records, builds=(unpinned, *self._records.builds))
+        return build
+
+    # --- The collation library of PostgreSQL
+
+    def _list_holds(self, name: str) -> Iterator[str]:
+        """Yield the dependencies with which a service's build can open the data that exists."""
+        for service in self._list_sharers(name):
+            if (server := find_server(self._fleet, self._state, service)) is None:
+                continue
+            is_restored = server.release in self._missing and self._restore(service, server.release)
+            collation = self._fetch_collation(server, server.release)
+            awaits_upload = is_restored and self._is_dry_run
+            if collation is not None or not awaits_upload:
+                yield from list_holds(server, collation)
+
+    def _find_collation_changes(self, builds: Mapping[str, Build | None]) -> Iterator[SteadError]:
+        """Compare each new release with the running one. The init hook guards an unreadable one."""
+        for name, build in builds.items():
+            server = find_server(self._fleet, self._state, name)
+            if server is None or build is None or build.release == server.release:
+                continue
+            old = self._fetch_collation(server, server.release)
+            new = self._fetch_collation(server, build.release)
+            if old is not None and new is not None and old != new:
+                is_built = build.release in self._built
+                yield build_change_error(server, build.release, is_built=is_built)
+
+    def _fetch_collation(self, server: Server, release: str) -> str | None:
+        request = ReadCollation(
+            release=release,
+            depot_url=self._machines.depot_url,
+            depot_authority=self._machines.depot_authority,
+            origin_keys=tuple(self._list_trusted_keys()),
+        )
+        return fetch_collation(self._ring, server.members, request)
+
+    # --- Keys and steps
+
+    def _list_trusted_keys(self) -> list[str]:
+        return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]
+
+    def _record_line(self, line: PlanLine) -> None:
+        self._lines.append(line)
+        if not self._is_dry_run:
+            say(f"{line}: {line.reason}")
+
+    def _make_placeholder(self, name: str) -> Ident:
+        declared = self._state.fleet.declaration.services.get(name)
+        package = declared.parse().ident.name if declared is not None else name
+        return make_unbuilt_ident(self._fleet.origin, package)

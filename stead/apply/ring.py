@@ -1,0 +1,63 @@
+"""Send requests to a fleet's ring, and read its state."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+
+from stead.hosts.operations import ChooseAuthority
+from stead.plan.ring_state import RingState
+from steadlib.cli.invocation import Client
+from steadlib.errors import ErrorCode, SteadError
+from steadlib.version_check import build_too_old_error
+from supervisor.base.control.messages import Request
+from supervisor.cli import options
+from supervisor.fleet.core.document import UNVERSIONED_FORMAT
+from supervisor.fleet.messages import GetFleet
+from supervisor.fleet.planning_messages import InspectRing
+from supervisor.ring.remote_commands.client import URL_VARIABLE
+
+
+class Ring:
+    """A ring, with the client for one of its supervisors."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.member_id = ""  # The host that responds to `send`, once the state has been fetched.
+
+    @classmethod
+    def choose(cls, root: str | None) -> Ring:
+        """Return the ring that the running command's fleet, options or variables select."""
+        client, url = options.choose_client(root), os.environ.get(URL_VARIABLE, "")
+        return cls(client.on(url) if url and not (client.host or root) else client)
+
+    def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
+        return options.send_through(self.client, request, shown=shown)
+
+    def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
+        """Send a request to a particular host."""
+        if member_id == self.member_id:
+            return self.send(request)
+        return options.send_through(self.client.on(member_id), request)
+
+    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Create the account of a certificate authority, and have a particular host store it."""
+        from stead.hosts.certificates import build_authority_request  # This import is slow.
+
+        self.send_to(member_id, build_authority_request(self.send, choice))
+
+    def has_socket_of(self, member_id: str) -> bool:
+        """Return whether `send_to` uses that host's control socket instead of a token."""
+        return member_id == self.member_id and not self.client.host
+
+    def fetch_state(self, aws_roles: Iterable[str] = ()) -> RingState:
+        try:
+            facts = self.send(InspectRing(roles=tuple(aws_roles)))
+        except SteadError as error:
+            if error.error_code != ErrorCode.UNKNOWN_COMMAND:
+                raise
+            raise build_too_old_error("the supervisor") from None
+        if (fleet := self.send(GetFleet())).format < UNVERSIONED_FORMAT:
+            raise build_too_old_error("the supervisor")
+        self.member_id = facts.member_id
+        return RingState.build(facts, fleet)

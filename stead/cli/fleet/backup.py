@@ -1,0 +1,327 @@
+"""The `stead backup` and `stead restore` commands for the services of a fleet.
+
+The hosts make and restore the backups themselves. These commands choose a host for each service,
+and send it the request. `state.fleet.data` has the status of each service's data: its
+`backup_host`, and its `holders`, the hosts that have a copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from stead.apply.ring import Ring
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.options import yes_option
+from stead.hosts.restore_time import LATEST, describe_moment, parse_at
+from stead.plan import placement
+from stead.plan.ring_state import RingState
+from steadlib.cli import declare
+from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
+from steadlib.cli.options import json_option, root_option
+from steadlib.errors import (
+    ConflictError,
+    ErrorCode,
+    NotFoundError,
+    SteadError,
+    UnavailableError,
+    UsageError,
+    joined,
+)
+from steadlib.messages import to_plain
+from steadlib.spelling import did_you_mean
+from supervisor.base import clock
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.declaration import DeclaredData
+from supervisor.fleet.data.messages import (
+    BackUpService,
+    ListServiceBackups,
+    RestoreService,
+)
+from supervisor.fleet.data.obstacles import describe_source
+from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.tasks import Catalog
+
+RESTORE_WAIT_S: Final = 3600.0  # The standbys of a large database must copy it.
+COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test_passed")
+
+
+def choose_services(state: RingState, names: Sequence[str]) -> list[str]:
+    """Return the named services, or else all that are backed up."""
+    backups = state.fleet.declaration.backups
+    backed_up = sorted(
+        {*backups.services, *(item.service for item in state.fleet.data if item.place)}
+    )
+    if backups.is_declined:
+        advice = 'remove backup-at = "never" from the fleet file, and apply the file'
+        raise NotFoundError("the fleet", "has no backups", next=advice)
+    if not backed_up:
+        cause = "has no backups, because no service has written to its data directory yet"
+        raise NotFoundError("the fleet", cause, next="stead fleet status")
+    for name in (name for name in names if name not in backed_up):
+        raise NotFoundError(
+            f"service {name}",
+            f"is not backed up{did_you_mean(name, backed_up)}",
+            next=f"name one of {', '.join(backed_up)}",
+        )
+    return list(dict.fromkeys(names)) or list(backed_up)
+
+
+def get_status(state: RingState, service: str) -> DataStatus:
+    return next(item for item in state.fleet.data if item.service == service)
+
+
+def choose_host(state: RingState, service: str) -> str:
+    """Return the host that backs a service up, or else another one that should run it."""
+    status = get_status(state, service)
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    candidates = [status.backup_host, *sorted(hosts.intersection(status.holders)), *sorted(hosts)]
+    for member_id in filter(state.is_reachable, candidates):
+        return member_id
+    advice = "start its host, or list a new one in the fleet file and apply that"
+    raise UnavailableError(f"service {service}", "has no reachable host", next=advice)
+
+
+def list_reachable_hosts(state: RingState, service: str) -> list[str]:
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    return sorted(filter(state.is_reachable, hosts))
+
+
+def has_separate_data(state: RingState, service: str) -> bool:
+    is_declared = state.fleet.declaration.data.get(service, DeclaredData()).is_separate
+    hosts = placement.place_services(state.fleet.declaration, state)[service]
+    return len(hosts) > 1 and (is_declared or bool(get_status(state, service).separate_hosts))
+
+
+def fetch_catalogs(ring: Ring, state: RingState, service: str) -> dict[str, Catalog]:
+    """Return the catalogs by host. A former leader may have earlier backups on its own disk."""
+    hosts = [choose_host(state, service)]
+    if get_status(state, service).place == HOST_PLACE or has_separate_data(state, service):
+        hosts += [host for host in list_reachable_hosts(state, service) if host not in hosts]
+    return {host: ring.send_to(host, ListServiceBackups(service=service)) for host in hosts}
+
+
+def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
+    if len(catalogs) == 1:
+        return catalogs[0]
+    rows = [row for catalog in catalogs for row in catalog.backups]
+    # The host that has made a backup has the result of its test.
+    by_id = {row.id: row for row in sorted(rows, key=lambda row: row.is_own)}
+    return replace(catalogs[0], backups=sorted(by_id.values(), key=lambda row: row.at))
+
+
+@declare.command("fleet backup", "Back up the fleet's services now", scope="ring")
+@click.option(
+    "--service",
+    "names",
+    multiple=True,
+    metavar="SERVICE",
+    help="Use only this service; may be repeated [default: all].",
+)
+@click.option(
+    "--list", "lists", is_flag=True, help="List the existing backups instead of creating one."
+)
+@click.option(
+    "--test",
+    is_flag=True,
+    help="Also run the weekly restore test now. The live data is not affected.",
+)
+@root_option
+@json_option
+def backup(
+    names: tuple[str, ...], root: str | None, *, lists: bool, test: bool, as_json: bool
+) -> None:
+    """Back up each service's data, secrets and packages, as its host does every hour.
+
+    Beside fleet.toml, you can also run this command as `stead backup`.
+
+    Example:  stead backup --service db --test
+    """
+    ring = Ring.choose(root)
+    state = ring.fetch_state()
+    services = choose_services(state, names)
+    if lists:
+        show_backups(ring, state, services, as_json=as_json)
+        return
+    statuses, errors = [], []
+    for name in services:
+        try:
+            request = BackUpService(service=name, test=test)
+            hosts = get_status(state, name).separate_hosts or [choose_host(state, name)]
+            replies = [ring.send_to(host, request) for host in hosts]
+            statuses.append(replies[-1])
+        except SteadError as error:  # The other services are still worth saving.
+            errors.append(error)
+    if errors:
+        raise joined(errors)
+    place = state.fleet.declaration.backups.place
+    outcome = f"saved to {place}" if place else "saved on the services' hosts"
+    show_outcome({"place": place, "services": statuses}, outcome, as_json=as_json)
+
+
+def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_json: bool) -> None:
+    catalogs, errors = {}, []
+    for name in services:
+        try:
+            catalogs[name] = merge_catalogs(list(fetch_catalogs(ring, state, name).values()))
+        except SteadError as error:  # The other services' backups are still worth listing.
+            errors.append(error)
+    if not catalogs:
+        raise joined(errors)
+    rows = [
+        {"service": name, **to_plain(row), "at": clock.format_timestamp(row.at)}
+        for name, catalog in catalogs.items()
+        for row in catalog.backups
+    ]
+    show_rows(rows, COLUMNS, as_json=as_json, empty_message="no backups yet; next: stead backup")
+    for name, catalog in catalogs.items():
+        for since, until in catalog.log_ranges:
+            # The start is rounded up, so that it can be restored.
+            period = f"{describe_moment(since + 0.001)} to {describe_moment(until)}"
+            say(f"{name} can be restored to any moment from {period}")
+    if errors:
+        raise joined(errors)
+
+
+@declare.command(
+    "fleet restore", "Restore a service's data from a backup", scope="ring", affects_others=True
+)
+@click.argument("backup_id", required=False, default="", metavar="[ID]")
+@click.option(
+    "--service",
+    metavar="SERVICE",
+    help="The service whose data is replaced [default: the only one that has data].",
+)
+@click.option(
+    "--host",
+    "hostname",
+    metavar="HOST",
+    help="The host whose data is replaced, if each host of the service has its own "
+    "[default: the host that has made the backup ID].",
+)
+@click.option(
+    "--at",
+    metavar="TIME|latest",
+    help="Restore PostgreSQL to this moment, or other data from the last backup before it. "
+    "Examples: 10m, 14:05 (UTC), '14:05 Europe/Berlin'.",
+)
+@click.option(
+    "--partial",
+    is_flag=True,
+    help="Continue even if some of the data, such as an index, cannot be restored.",
+)
+@running_jobs.wait_option
+@root_option
+@yes_option
+@json_option
+def restore(
+    backup_id: str,
+    service: str | None,
+    hostname: str | None,
+    at: str | None,
+    wait_s: float,
+    root: str | None,
+    *,
+    partial: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    """Replace a service's data with its newest backup, the backup ID, or that of a moment.
+
+    The backup is loaded and verified first. Then the services that bind the service finish their
+    work and stop until it is back. The replaced data is kept on each host, and standbys copy the
+    restored data. Releases, settings and secrets stay as they are. The service and its clients run
+    their release hooks again, so to undo a migration, run `stead rollback` first. To rebuild a
+    fleet on new hosts, run `stead apply` instead.
+
+    Beside fleet.toml, you can also run this command as `stead restore`.
+
+    \b
+    Examples:
+      stead restore --service db --at '14:05 Europe/Berlin'
+      stead restore --service uploads 3f9c0a12
+    """
+    if backup_id and at is not None:
+        raise UsageError("--at", "cannot be combined with a backup's ID", next="omit one of them")
+    moment = None if at is None else parse_at(at, clock.wall())
+    ring = Ring.choose(root)
+    state = ring.fetch_state()
+    name = choose_restored_service(state, service)
+    host = choose_restoring_host(ring, state, name, backup_id, hostname)
+    request = RestoreService(
+        service=name,
+        backup_id=backup_id,
+        at=None if moment == LATEST else moment,
+        is_latest=moment == LATEST,
+        allows_differences=partial,
+        job_wait_s=wait_s,
+    )
+    # A dry run returns the backup or moment that would be restored, for the user to confirm.
+    point = ring.send_to(host, replace(request, dry_run=True))
+    subject = name
+    if has_separate_data(state, name):
+        subject = f"{name} on {state.name_members([host])[0]}"
+    steps = [
+        f"replace the data of {subject} with {describe_source(point)}",
+        f"restart {subject}, and run any release hook again",
+    ]
+    if clients := ", ".join(state.fleet.declaration.list_clients(name)):
+        if wait_s:
+            steps.append(f"let its clients finish their work, and stop them meanwhile: {clients}")
+        else:
+            steps.append(f"interrupt the running work of its clients: {clients}")
+        steps.append("run the release hooks of its clients again")
+    confirm_plan(steps, yes=yes)
+    if moment is None:  # A newer backup may have been made while the operator was reading.
+        request = replace(request, backup_id=point.backup_id)
+    try:
+        point = ring.send_to(host, replace(request, wait_s=RESTORE_WAIT_S))
+    except UnavailableError as error:
+        advice = f"unless stead why {name} shows a restore, repeat it or choose another backup"
+        if error.error_code == ErrorCode.WORK_UNFINISHED:
+            advice = f"or {running_jobs.advise()}"
+        error.next = f"{error.next}; {advice}" if error.next else advice
+        raise
+    for note in point.notes:
+        warn(note)
+    if as_json:
+        show_json({"service": name, **to_plain(point)})
+    else:
+        say(f"restored {name} from {describe_source(point)}")
+
+
+def choose_restoring_host(
+    ring: Ring, state: RingState, service: str, backup_id: str, hostname: str | None
+) -> str:
+    """Return the named host, or the one that has the backup, or else the one that makes backups."""
+    hosts = {state.name_members([host])[0]: host for host in list_reachable_hosts(state, service)}
+    advice = f"add --host with one of {', '.join(sorted(hosts))}"
+    if hostname is not None:
+        if hostname not in hosts:
+            raise NotFoundError(hostname, f"is not a reachable host of {service}", next=advice)
+        return hosts[hostname]
+    is_separate = has_separate_data(state, service)
+    if backup_id and (is_separate or get_status(state, service).place == HOST_PLACE):
+        for host, catalog in fetch_catalogs(ring, state, service).items():
+            rows = [row for row in catalog.backups if row.id.startswith(backup_id)]
+            if any(row.is_own or not is_separate for row in rows):
+                return host
+    if is_separate:
+        raise ConflictError(service, "has other data on each host", next=advice)
+    return choose_host(state, service)
+
+
+def choose_restored_service(state: RingState, service: str | None) -> str:
+    """Return the named service, or else the only one that is backed up and has data."""
+    services = choose_services(state, [service] if service else [])
+    with_data = [item.service for item in state.fleet.data if item.has_data]
+    candidates = services if service else [name for name in services if name in with_data]
+    if len(candidates) != 1:
+        cause = f"needs one of the services: {', '.join(candidates or services)}"
+        example = (candidates or services)[0]
+        raise UsageError("this command", cause, next=f"add --service {example}")
+    return candidates[0]

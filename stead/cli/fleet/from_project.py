@@ -1,0 +1,129 @@
+"""Turn the exported services of a project into the fleet file that continues it.
+
+export.py describes what runs, so that applying it changes nothing. This module then restores the
+intent: the application is built from its directory, has `domains`, and shares each password with
+its server.
+
+A *project* is a single application that `stead up` runs. Its service `shop` has servers with
+names like `shop-postgresql`. The `document` is the exported file's TOML, which these functions edit
+in place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
+from hart.runtime.backing_services import BACKING_SERVICES
+from stead.files.sites import TRAFFIC_KEY
+from stead.hosts.site_settings import DEFAULT_AUTHORITY
+from stead.project.configuration.project_file import Project
+from supervisor.fleet.core.comparison import without_keys
+from supervisor.model.groups.web_table import WEB_KEY
+from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
+from supervisor.model.spec.update_policy import TrafficCheck
+
+WEB_ROLE: Final = "web"
+# Each server has its own role, so that one of them can get standbys.
+SERVER_ROLES: Final = {"postgresql": "db", "mariadb": "mariadb", "redis": "redis"}
+
+Document = dict[str, Any]
+
+
+def choose_role(project: Project, service: str) -> str:
+    """Return a server's role, such as `db` for `shop-postgresql`, and otherwise `web`."""
+    kind = service.removeprefix(f"{project.service}-")
+    return SERVER_ROLES.get(kind, kind) if kind in BACKING_SERVICES else WEB_ROLE
+
+
+def adapt_document(document: Document, project: Project, settings: Mapping[str, Any]) -> Document:
+    """Return the file's tables. `settings` has further keys for `[fleet]`."""
+    for name in ("config", "keep", "secret"):
+        document.setdefault(name, {})
+    document["fleet"] |= {**settings, **_export_settings(project, document["fleet"]["name"])}
+    # A service keeps its own `isolate` only if that differs from the fleet's.
+    for table in document["service"].values():
+        if table.pop("isolate", False) != settings["isolate"]:
+            table["isolate"] = not settings["isolate"]
+    _adapt_application(document, project)
+    _adapt_proxy(document, project)
+    _join_passwords(document, project)
+    for table in document["secret"].values():
+        group = table["keys"][0].partition(".")[0]
+        if table.get("roles") == document["service"][group]["roles"]:
+            del table["roles"]  # This is the default, which also follows a change of roles.
+    return {name: table for name, table in document.items() if table}
+
+
+def _export_settings(project: Project, ring: str) -> dict[str, object]:
+    has_other_authority = project.domains and project.certificate_authority != DEFAULT_AUTHORITY
+    settings = {
+        "origin": project.name if project.name != ring.lower() else "",
+        "depot": project.depot_url,
+        "builder": str(project.builder or ""),
+        "certificates": project.certificate_authority if has_other_authority else "",
+        "certificates-trust": project.trusted_ca_file,
+        "trusted-proxies": list(project.trusted_proxies or ()),
+    }
+    exported: dict[str, object] = {key: value for key, value in settings.items() if value}
+    if not project.checks_from_outside:
+        exported["check-from-outside"] = False
+    return exported
+
+
+def _adapt_application(document: Document, project: Project) -> None:
+    """Replace the application's release with `plan`, and its routes with `domains`."""
+    table = document["service"][project.service]
+    for key in ("ident", "channel", "bldr_url", "name"):
+        table.pop(key, None)
+    config = document["config"].get(project.group, {})
+    routes = config.pop(WEB_KEY, {})
+    site = {
+        "domains": routes.get("domains"),
+        "paths": routes.get("paths"),
+        "canonical-domain": project.canonical_domain,
+        "allow-from": list(project.allowed_networks),
+        "separate-data": project.allows_separate_data,
+        "disposable-data": project.has_disposable_data,
+    }
+    first_keys = {"plan": ".", "roles": table.pop("roles")}
+    first_keys |= {key: value for key, value in site.items() if value}
+    if project.domains:
+        table.setdefault(TRAFFIC_KEY, TrafficCheck.OFF.value)  # The export omits this value.
+    if not project.checks_home_page:
+        first_keys["check-home-page"] = False
+    document["service"][project.service] = {**first_keys, **table}
+    # A fleet derives variables like ALLOWED_HOSTS from `domains`, so the file need not have them.
+    allowed_hosts = format_allowed_hosts(routes.get("domains", ()))
+    implied = [
+        ("env", name)
+        for name in ALLOWED_HOSTS_VARIABLES
+        if config.get("env", {}).get(name) == allowed_hosts
+    ]
+    if implied:
+        document["config"][project.group] = without_keys(config, implied)
+
+
+def _adapt_proxy(document: Document, project: Project) -> None:
+    """Leave the proxy's configuration out, which other projects and `stead password` change too."""
+    for name in ("config", "keep"):
+        document[name].pop(PROXY_GROUP, None)
+    # `domains` imply the standard proxy, so its table stays only for other settings.
+    table = document["service"].get(WEB_SERVER)
+    if table is not None and project.domains and table["ident"] == PROXY_PACKAGE:
+        del table["ident"], table["roles"]
+        if not table:
+            del document["service"][WEB_SERVER]
+
+
+def _join_passwords(document: Document, project: Project) -> None:
+    """Give the two copies of each database password one secret, so that they rotate together."""
+    secrets = document["secret"]
+    names = {table["keys"][0]: name for name, table in secrets.items()}
+    for kind, server in BACKING_SERVICES.items():
+        client_key = f"{project.group}:{kind}.password"
+        server_key = f"{project.service}-{kind}.default:{server.password_key}"
+        if client_key in names and server_key in names:
+            del secrets[names[client_key]], secrets[names[server_key]]
+            secrets[f"{kind}_password"] = {"keys": [client_key, server_key], "generate": True}

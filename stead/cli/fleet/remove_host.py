@@ -1,0 +1,181 @@
+"""The command that takes hosts out of a fleet.
+
+A host is named by its *entry* in [hosts], such as `root@web1`, and in the ring by its member ID.
+Before anything stops, a *survey* inspects each host over SSH, so that the user can confirm what
+will happen there.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Sequence
+from contextlib import redirect_stdout, suppress
+
+import click
+from msgspec.structs import replace
+
+from hart.config.toml_edit import delete_value
+from hart.toml import loads
+from stead.apply.commits import find_clone, hash_text
+from stead.apply.confirmation import has_terminal
+from stead.apply.options import ApplyOptions
+from stead.apply.packages.releases import BuildOptions
+from stead.cli.fleet.applying import apply_anywhere
+from stead.cli.fleet.connecting import choose_key_copy
+from stead.cli.fleet.routing import fetch_fleet_state
+from stead.cli.fleet.teardown import purge_option
+from stead.environments import PRODUCTION
+from stead.files.destination import select_fleet
+from stead.files.fleet_file import FleetFile, parse_fleet_file
+from stead.files.selector import Selector, selector_option
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.login import Login
+from stead.hosts.options import yes_option
+from stead.targets.ssh import expulsion, teardown
+from stead.targets.ssh.connections import Connections
+from steadlib.cli import declare
+from steadlib.cli.console import show_outcome
+from steadlib.cli.options import json_option
+from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
+from steadlib.files import read_text, write_atomic
+from steadlib.limits import FLEET_WAIT_S, HOST_FILE_MAX
+from steadlib.spelling import did_you_mean
+from supervisor.fleet.messages import FleetState
+
+
+@declare.command(
+    "fleet remove-host", "Drain hosts and remove them from the fleet", affects_others=True
+)
+@click.argument("hosts", nargs=-1, required=True, metavar="HOST...")
+@purge_option
+@running_jobs.wait_option
+@selector_option
+@yes_option
+@json_option
+def remove_host(
+    hosts: tuple[str, ...], wait_s: float, selector: str, *, purge: bool, yes: bool, as_json: bool
+) -> None:
+    """Delete the hosts' lines from the fleet file, apply it, and expel them from the ring.
+
+    The services keep their releases. A host whose line is already gone must be given as USER@HOST.
+    Without --purge, its data stays. Beside fleet.toml, you can also run this command as
+    `stead host remove`.
+
+    Example:  stead host remove app3.example.org --purge
+    """
+    present, file = select_fleet(selector), Selector.parse(selector).file
+    entries = list(dict.fromkeys(find_entry(present, host) for host in hosts))
+    if not set(present.ssh_hosts) - set(entries):
+        raise UsageError(present.source, "would have no SSH hosts left", next="stead down --purge")
+    text = read_text(present.path, limit=HOST_FILE_MAX)
+    table: tuple[str, ...] = ("hosts",)
+    if present.environment != PRODUCTION:
+        table = ("environments", present.environment, *table)
+    for entry in set(entries) & present.hosts.keys():
+        text = delete_value(text, (*table, entry), thing=file)
+    fleet = parse_fleet_file(loads(text, thing=file), file, present.environment)
+    with Connections(fleet, former_entries=entries) as connections:
+        connections.lock_fleet([*fleet.ssh_hosts, *entries], "host remove")
+        state = fetch_fleet_state(fleet)
+        surveys = teardown.survey_hosts(connections, entries)
+        refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
+        member_ids = identify_members(connections, entries, state)
+        jobs = teardown.select_jobs(connections, surveys, wait_s)
+        plan = running_jobs.plan(jobs)
+        plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
+        confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
+        connections.choose_contact(fleet.ssh_hosts)
+        if member_ids:
+            expulsion.update_key_copy(connections, choose_key_copy(fleet))
+        # The services move away first. Then the file is saved, and the hosts stop and leave the
+        # ring.
+        teardown.end_jobs(jobs)
+        apply_without_hosts(fleet, text, state, yes=yes)
+        path = present.path.resolve()
+        write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
+        connections.lock(surveys, "host remove")
+        teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
+        expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
+        failures = [connections.failures[key] for key in entries if key in connections.failures]
+        if purge and failures:
+            raise joined(failures)
+    outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
+    if present.hosts.keys() & entries:
+        outcome += f"; commit {file}"
+    show_outcome({"fleet": fleet.name, "removed": entries}, outcome, as_json=as_json)
+
+
+def find_entry(fleet: FleetFile, host: str) -> str:
+    """Return the key of [hosts] that a name means, or the name itself if it is a former login."""
+    labels = {Login.parse(entry).label: entry for entry in fleet.ssh_hosts}
+    if (entry := labels.get(Login.parse(host).label)) is not None:
+        return entry
+    if "@" in host:
+        return host
+    if labels and (entry := find_named_entry(fetch_fleet_state(fleet), host)):
+        return entry
+    raise NotFoundError(
+        f"host {host}",
+        f"is not an SSH host of {fleet.source}{did_you_mean(host, labels)}",
+        next="if its line is already gone, give its login as USER@HOST",
+    )
+
+
+def find_named_entry(state: FleetState, name: str) -> str:
+    """Return the SSH login of the member that the status shows under a name, or ""."""
+    member_ids = {host.member_id for host in state.hosts if host.target == name}
+    declared = state.declaration.hosts.items()
+    return next((key for key, host in declared if "@" in key and host.member_id in member_ids), "")
+
+
+def refuse_unknown_hosts(
+    connections: Connections, entries: Iterable[str], state: FleetState
+) -> None:
+    """Refuse a former host that cannot be expelled, because its member ID is unknown."""
+    for entry in entries:
+        if entry in connections.failures and entry not in state.declaration.hosts:
+            raise UnavailableError(
+                entry,
+                "cannot be reached, and the ring no longer knows which member had this login",
+                next="find its name with stead ring members, and run stead ring expel NAME",
+            )
+
+
+def identify_members(
+    connections: Connections, entries: Sequence[str], state: FleetState
+) -> list[str]:
+    """Return the IDs of the hosts in the ring. Refuse a host that another line also names."""
+    member_ids = set()
+    for entry in entries:
+        if declared := state.declaration.hosts.get(entry):
+            member_ids.add(declared.member_id)
+        with suppress(SteadError):
+            member_ids.add(connections.open_member(entry).member_id)
+    for key, declared in state.declaration.hosts.items():
+        if key in connections.fleet.hosts and declared.member_id in member_ids:
+            raise UsageError(key, "is the same host, and stays in the file", next=f"name {key}")
+    return sorted(member_ids & {host.member_id for host in state.hosts})
+
+
+def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: bool) -> None:
+    """Apply the edited text with the running releases, whatever the working tree's sources are."""
+    clone = find_clone(str(fleet.path))
+    if clone is not None and hash_text(text) != clone.checkout.file_hash:
+        # The file is saved only once the hosts have left.
+        checkout = replace(clone.checkout, dirty=True, file_hash=hash_text(text))
+        clone = replace(clone, checkout=checkout)
+    options = ApplyOptions(
+        root=None,
+        dry_run=False,
+        yes=yes,
+        can_prompt=has_terminal(),
+        as_json=False,
+        wait_s=FLEET_WAIT_S,
+        clone=clone,
+        expels_hosts=False,
+        is_fleet_locked=True,
+        builds=BuildOptions(pinned=state.declaration.list_built_releases()),
+    )
+    with redirect_stdout(sys.stderr):  # The command prints only its own result.
+        apply_anywhere(fleet, options)

@@ -1,0 +1,80 @@
+"""Parse the keys of a fleet file that concern backups and data.
+
+In [fleet], `backup-to` is the *location* and `backup-at` the schedule. The fleet `shop` with the
+location `s3://bucket/backups` stores its backups at the *place* `s3://bucket/backups/shop.fleet`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from stead.hosts.backup_location import BackupPlace
+from stead.hosts.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
+from steadlib.errors import FormatError
+from steadlib.fields import Fields
+from supervisor.fleet.core.declaration import DeclaredBackups
+from supervisor.model.spec.spec import validate_service_name
+
+BACKUP_KEYS: Final = ("backup-to", "backup-at")
+DATA_KEYS: Final = ("disposable-data", "separate-data", "data-from")
+ACCESS_SECRET: Final = "backup_access"  # noqa: S105  The name of the secret for the location.
+PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the same location.
+
+
+class BackupEntry(Struct, frozen=True, kw_only=True):
+    """`place` is the fleet's own directory at the location, or "" if there is no location."""
+
+    place: str = ""
+    schedule: str = ""
+    is_declined: bool = False  # Whether the file says that it wants no backups.
+
+
+class DataEntry(Struct, frozen=True, kw_only=True):
+    """A service's keys. `source` is its former name, whose data it takes over."""
+
+    is_disposable: bool = False  # It needs no backup, and may start empty.
+    is_separate: bool = False  # Each of its hosts may keep its own, different files.
+    source: str | None = None  # `data-from`. An empty string asks for an empty start.
+
+
+def parse_backups(settings: Fields) -> BackupEntry:
+    location, schedule = settings.text("backup-to", ""), settings.text("backup-at", "")
+    if "backup-at" in settings:
+        check_backup_schedule(schedule, settings.subject)
+    if schedule == BACKUPS_DISABLED:
+        return BackupEntry(is_declined=True)
+    if not location:
+        return BackupEntry(schedule=schedule)
+    BackupPlace.parse(location)  # This only validates it.
+    if not (name := settings.text("name", "")):
+        cause = "has backup-to, but no name under which to store the backups"
+        raise FormatError(settings.subject, cause, next='add name = "NAME"')
+    place = f"{location.rstrip('/')}/{name}{PLACE_SUFFIX}"
+    BackupPlace.parse(place)
+    return BackupEntry(place=place, schedule=schedule)
+
+
+def format_location(place: str) -> str:
+    """Return the value of `backup-to` that results in a place."""
+    location = place.rpartition("/")[0]
+    return f"{location}/" if location.endswith(":") or not location else location
+
+
+def format_schedule(backups: DeclaredBackups) -> str:
+    """Return the value of `backup-at`, or "" for the default."""
+    return BACKUPS_DISABLED if backups.is_declined else backups.schedule
+
+
+def parse_data(table: Fields) -> DataEntry:
+    source = table.text("data-from", None)
+    entry = DataEntry(
+        is_disposable=table.flag("disposable-data", default=False),
+        is_separate=table.flag("separate-data", default=False),
+        source=validate_service_name(source) if source else source,
+    )
+    if entry.is_disposable and entry.source:
+        cause = "has both disposable-data and data-from"
+        raise FormatError(table.subject, cause, next="remove one of them")
+    return entry

@@ -1,1 +1,0 @@
-"""Apply a fleet file, which declares the services of a whole ring."""

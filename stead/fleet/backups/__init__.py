@@ -1,1 +1,0 @@
-"""The part of `stead apply` that concerns backups and the services' data."""

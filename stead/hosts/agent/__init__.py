@@ -1,1 +1,0 @@
-"""The operations of a host's agent that both projects and fleets use."""

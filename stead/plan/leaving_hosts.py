@@ -1,0 +1,45 @@
+"""Decide which members `stead apply` takes out of the ring, because they have left the file.
+
+- A member whose line is deleted is removed once it has unloaded its services.
+- It stays while it claims a role, or runs a service that the fleet does not manage.
+- It also stays while it is unreachable. An expelled host could not learn that it has left the
+  file, and would run its former services and jobs again after a boot. `stead host remove` expels
+  such a host.
+"""
+
+from __future__ import annotations
+
+from stead.plan.lines import PlanLine
+from stead.plan.ring_state import RingState
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.model.private_network import NETWORK_GROUP
+
+
+def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[FleetHost]:
+    """Return the members that will have nothing left to run under this declaration."""
+    former = [state.members[key] for key in declaration.former_hosts if state.is_reachable(key)]
+    return [
+        host
+        for host in former
+        if not host.claimed_roles and list_services(host, state) <= _list_managed_services(host)
+    ]
+
+
+def list_services(host: FleetHost, state: RingState) -> set[str]:
+    """Return the services that a member has loaded, apart from the tunnel."""
+    names = {
+        name.partition(".")[0]
+        for name, group in state.facts.groups.items()
+        if host.member_id in group.members and name != NETWORK_GROUP
+    }
+    return names.union(state.facts.jobs.get(host.member_id, ()))  # A job is in no group.
+
+
+def _list_managed_services(host: FleetHost) -> set[str]:
+    return {name for name, item in host.services.items() if item.state is not Convergence.MANUAL}
+
+
+def describe_removal(host: FleetHost) -> PlanLine:
+    reason = "it has left the file, so it is stopped, and loses the ring key and its secrets"
+    return PlanLine("expel", f"host {host.label}", reason, is_removal=True)

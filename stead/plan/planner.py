@@ -1,0 +1,320 @@
+"""Plan a fleet file: a pure function from the file and the ring's state to steps.
+
+The modules for hosts, secrets, certificates, groups, electors and the private network each plan
+their part. This module puts the parts in the order in which they run.
+
+The *declaration* is the file as the ring stores it: `old` is the published one, and `new` the next.
+A *bundled* package ships with Stead, as the proxy does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from stead.files.completed_fleet import CompletedFleet
+from stead.files.fleet_file import UNBUILT_VERSION
+from stead.plan import leaving_hosts, placement
+from stead.plan import network as network_plan
+from stead.plan import steps as plan_steps
+from stead.plan.backups import check_renames, plan_data, plan_data_risks
+from stead.plan.certificates import plan_certificates
+from stead.plan.electors import ElectorPlan, plan_electors
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.groups import GroupPlan, add_rounds, plan_groups
+from stead.plan.lines import PlanLine, plan_risk
+from stead.plan.placement import HostSetup
+from stead.plan.postgresql_versions import plan_upgrades
+from stead.plan.restoration import plan_restorations
+from stead.plan.ring_checks import find_successors
+from stead.plan.ring_state import RingState
+from stead.plan.running_services import list_running
+from stead.plan.secrets.inputs import Inputs
+from stead.plan.secrets.overlaps import plan_overlaps
+from stead.plan.secrets.plan import SecretPlan, plan_secrets
+from stead.plan.steps import PublishRevision, ShownStep, Step
+from steadlib.listing import summarize_names
+from supervisor.certificates.messages import CertificateList
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.outcome import Kind, describe
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.planning_messages import GroupVerdict
+
+
+class LoginInputs(Struct, frozen=True, kw_only=True):
+    """What the steps that need SSH logins depend on."""
+
+    unlinked_hosts: tuple[str, ...]  # The members that the private network does not reach.
+    may_expel: bool  # False if the caller takes the former hosts out of the ring.
+
+
+class PlanInputs(Struct, frozen=True, kw_only=True):
+    """Everything that the plan depends on.
+
+    Attributes:
+        declaration: The file's declaration, with its hosts identified.
+        verdicts: What a host of the ring has found out about each group.
+        logins: None unless the command logs in to the hosts that the file lists.
+        wait_s: How long the command waits for the hosts. With 0, it ends after the revision.
+        retry: Whether to try the changes again that were rolled back.
+        risks: The lines that accept the consequences of what the file implies.
+        is_rollback: Whether the fleet has run this file before, so that risks need no --yes.
+    """
+
+    fleet: CompletedFleet
+    state: RingState
+    setup: HostSetup
+    declaration: Declaration
+    verdicts: Mapping[str, GroupVerdict]
+    secrets: Inputs
+    certificates: CertificateList = field(default_factory=lambda: CertificateList(rows=[]))
+    logins: LoginInputs | None = None
+    has_own_depot: bool = False
+    has_cloud_stack: bool = False
+    wait_s: float
+    retry: bool = False
+    risks: tuple[PlanLine, ...] = ()
+    is_rollback: bool = False
+
+
+def build_plan(inputs: PlanInputs) -> FleetPlan:
+    """Return the plan, or raise an error if the file cannot be applied to this ring."""
+    fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
+    check_renames(fleet, new, state)
+    secrets = plan_secrets(inputs.secrets)
+    preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
+    overlaps = plan_overlaps(inputs.secrets, {name: item.config for name, item in verdicts.items()})
+    groups = add_rounds(plan_groups(fleet, new, state, verdicts, retry=inputs.retry), overlaps)
+    electors = plan_electors(fleet, new, state)
+    publication = _plan_publication(inputs, secrets, groups, electors)
+    grants, removals = list(_plan_grants(secrets)), list(_plan_access_removals(secrets))
+    risks: list[PlanLine] = []
+    if any(step.lines for step in (*preparations, publication, *grants, *removals)):
+        risks += [*inputs.risks, *secrets.risks, *overlaps.risks]
+        risks += plan_data_risks(fleet, new, state)
+        risks += _plan_unchecked_settings(inputs, groups)
+    else:
+        publication = replace(publication, declaration=_keep_derived_fields(new, state))
+    first_logins, last_logins = _plan_logins(inputs, publication.declaration)
+    steps, later_steps = _order_steps(
+        inputs,
+        groups,
+        first_steps=(*preparations, *first_logins, publication, *grants),
+        last_steps=(*removals, *last_logins),
+    )
+    unchecked = _warn_about_unchecked_groups(inputs)
+    findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
+    return FleetPlan(
+        state=state,
+        steps=steps,
+        later_steps=later_steps,
+        risks=tuple(replace(risk, is_removal=not inputs.is_rollback) for risk in risks),
+        secrets=secrets,
+        has_unchecked_groups=bool(unchecked),
+        drift=(*describe(findings), *secrets.drift, *electors.drift),
+        unmet=(*secrets.drift, *electors.drift),
+        notes=(
+            *placement.suggest_members(new, state),
+            *secrets.notes,
+            *electors.notes,
+            *unchecked,
+            *groups.notes,
+        ),
+    )
+
+
+def _order_steps(
+    inputs: PlanInputs,
+    groups: GroupPlan,
+    *,
+    first_steps: Sequence[Step],
+    last_steps: Sequence[Step],
+) -> tuple[tuple[Step, ...], tuple[Step, ...]]:
+    """Return the steps that the command runs, and those that remain after them.
+
+    `first_steps` include the revision. `last_steps` must wait until the hosts follow it.
+    """
+    steps, later_steps = list(first_steps), list[Step]()
+    if inputs.wait_s:
+        steps += [plan_steps.AwaitHosts(wait_s=inputs.wait_s), *last_steps]
+    else:
+        later_steps += last_steps
+        if undone := tuple(item for item in groups.findings if item.kind is Kind.UNDONE):
+            steps.append(plan_steps.RefuseRolledBackGroups(findings=undone))
+    steps += _plan_ending(inputs)
+    if takeover := _plan_takeover(inputs):
+        return (takeover,), (*steps, *later_steps)
+    return tuple(steps), tuple(later_steps)
+
+
+def _plan_takeover(inputs: PlanInputs) -> plan_steps.TakeOverServices | None:
+    fleet, state = inputs.fleet, inputs.state
+    if not (running := list_running(fleet, state)):
+        return None
+    built = summarize_names(sorted(running.keys() & fleet.plans.keys()))
+    reason = f"only the fleet file can change them afterwards; {built} gets its new build"
+    line = PlanLine("take over", summarize_names(sorted(running)), reason, is_removal=True)
+    return plan_steps.TakeOverServices(
+        lines=(line,), fleet=fleet, state=state, declaration=inputs.declaration
+    )
+
+
+def _plan_ending(inputs: PlanInputs) -> Iterator[Step]:
+    if inputs.setup.failures:
+        yield plan_steps.ReportFailedHosts(errors=inputs.setup.failures)
+    old, new = inputs.state.fleet.declaration.builds, inputs.declaration.builds
+    dropped = {build.release for build in old} - {build.release for build in new}
+    if dropped and inputs.has_own_depot:
+        yield plan_steps.DeleteOldBuilds(releases=tuple(sorted(dropped)))
+    if inputs.wait_s:
+        yield plan_steps.CheckRequirements(fleet=inputs.fleet, wait_s=inputs.wait_s)
+        if inputs.has_cloud_stack:  # Its load balancer must be ready before the visits.
+            yield plan_steps.FinishCloudStack()
+        yield plan_steps.VisitFromOutside()
+
+
+def _plan_publication(
+    inputs: PlanInputs, secrets: SecretPlan, groups: GroupPlan, electors: ElectorPlan
+) -> PublishRevision:
+    fleet, state, new = inputs.fleet, inputs.state, inputs.declaration
+    successors = find_successors(new, state, inputs.verdicts)
+    is_taken_over = bool(list_running(fleet, state))
+    return PublishRevision(
+        host_lines=(
+            *placement.plan_settings(state.fleet.declaration, new),
+            *placement.plan_hosts(fleet, new, state, inputs.setup),
+        ),
+        service_lines=(
+            *secrets.returns,
+            *groups.lines,
+            *electors.lines,
+            *placement.plan_inherited_stops(new, state, groups.inherited_removals),
+            *placement.plan_services(new, state, successors, is_taken_over=is_taken_over),
+            *plan_data(fleet, new, state),
+            *plan_upgrades(fleet, new, state),
+        ),
+        declaration=replace(new, electors=electors.electors),
+        expected_revision=state.fleet.revision,
+        groups=groups.requests,
+        new_configs=groups.new_configs,
+        successors=successors,
+        retry=inputs.retry,
+    )
+
+
+def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
+    """Return the declaration for a plan without lines, which should publish no revision.
+
+    Stead 0.4.0 declared no electors, readers or needs. The version of a secret that has left the
+    file is dropped once the hosts have deleted its value. Neither is a reason for a revision.
+    """
+    old = state.fleet.declaration
+    former_versions = {
+        key: version for key, version in old.secret_versions.items() if key not in new.secret_names
+    }
+    return replace(
+        new,
+        electors=old.electors,
+        reader_roles=new.reader_roles if old.reader_roles else {},
+        needs=old.needs,
+        choices=old.choices,
+        secret_versions=former_versions | new.secret_versions,
+    )
+
+
+def _plan_stored_secrets(secrets: SecretPlan) -> Iterator[ShownStep]:
+    actions = (*secrets.new_hosts, *secrets.unused_values)
+    if actions or secrets.list_new_values():
+        lines = tuple(action.step for action in actions)
+        yield plan_steps.StoreSecrets(lines=lines, secrets=secrets)
+
+
+def _plan_grants(secrets: SecretPlan) -> Iterator[ShownStep]:
+    if lines := tuple(action.step for action in (*secrets.new_hosts, *secrets.follow_ups)):
+        yield plan_steps.GrantSecretAccess(lines=lines, secrets=secrets)
+
+
+def _plan_access_removals(secrets: SecretPlan) -> Iterator[ShownStep]:
+    if lines := tuple(action.step for action in secrets.removals):
+        yield plan_steps.RemoveSecretAccess(lines=lines, secrets=secrets)
+
+
+def _plan_certificates_and_files(inputs: PlanInputs) -> Iterator[ShownStep]:
+    restorations = list(plan_restorations(inputs.secrets))
+    if not any(step.documents for step in restorations):  # Otherwise, a backup has the CA.
+        yield from plan_certificates(inputs.secrets, inputs.certificates)
+    yield from restorations
+
+
+def _plan_logins(inputs: PlanInputs, new: Declaration) -> tuple[list[Step], list[Step]]:
+    """Return the steps that need SSH logins: those before the revision, and those after it."""
+    first_steps: list[Step] = []
+    last_steps: list[Step] = []
+    state, logins = inputs.state, inputs.logins
+    if logins is None:
+        return first_steps, last_steps
+    network_plan.check_names(new, inputs.fleet.source)
+    usable = inputs.setup.member_ids.values()
+    network = network_plan.plan_network(new, state, usable, logins.unlinked_hosts)
+    if lines := tuple(network_plan.list_lines(network, state)):
+        hosts_by_group = {
+            str(new.services[name].parse().service_group): hosts
+            for name, hosts in placement.place_services(new, state).items()
+        }
+        first_steps.append(
+            plan_steps.ConnectPrivateNetwork(
+                lines=lines, network=network, hosts_by_group=hosts_by_group
+            )
+        )
+        last_steps.append(plan_steps.TrimPrivateNetwork(lines=lines, network=network))
+    if logins.may_expel and (leaving := leaving_hosts.list_leaving_hosts(new, state)):
+        lines = tuple(map(leaving_hosts.describe_removal, leaving))
+        if inputs.fleet.aws_roles:
+            first_steps.append(plan_steps.CopyRingKeyToCloud(lines=lines))
+        member_ids = frozenset(host.member_id for host in leaving)
+        last_steps.append(plan_steps.ExpelHosts(lines=lines, member_ids=member_ids))
+    return first_steps, last_steps
+
+
+def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:
+    notes = []
+    for group in inputs.declaration.list_groups():
+        service = inputs.declaration.find_service(group)
+        if service is not None and service.parse().ident.version == UNBUILT_VERSION:
+            notes.append(f"{group} is validated only after its build")
+        elif reason := _explain_unreadable_package(inputs, group):
+            notes.append(f"{group} is not validated yet: {reason}")
+    return notes
+
+
+def _explain_unreadable_package(inputs: PlanInputs, group: str) -> str:
+    """Return why a group's package cannot be read although it should exist, or ""."""
+    if (service := inputs.declaration.find_service(group)) is not None:
+        ident = service.parse().ident
+        # The responding host has a bundled package only if it runs it.
+        if is_bundled(ident) or ident.version == UNBUILT_VERSION:
+            return ""
+    return inputs.verdicts[group].unchecked_reason
+
+
+def _plan_unchecked_settings(inputs: PlanInputs, groups: GroupPlan) -> list[PlanLine]:
+    """Return a risk for each changing group whose names cannot be compared with its package.
+
+    Other hosts may be able to read the package, and would then ignore a misspelt name.
+    """
+    changing = {line.subject for line in groups.lines}
+    risks = []
+    for group in inputs.declaration.list_groups():
+        service = inputs.declaration.find_service(group)
+        spec = service.parse() if service is not None else None
+        is_new = spec is not None and inputs.state.fleet.declaration.find_service(group) is None
+        names_processes = spec is not None and bool(spec.placement or spec.instances)
+        has_names = names_processes or bool(inputs.verdicts[group].config.strip())
+        is_changing = is_new or group in changing
+        if has_names and is_changing and _explain_unreadable_package(inputs, group):
+            reason = "its package cannot be read, so a misspelt key or process would be ignored"
+            advice = "upload the package first"
+            risks.append(plan_risk(f"unvalidated settings of {group}", reason, advice))
+    return risks

@@ -1,0 +1,144 @@
+"""Choose the major version of a fleet's PostgreSQL servers, and plan an upgrade. This is pure.
+
+- A plan that names no version keeps the one that its server has. A new server gets the latest
+  version that its clients ask for, or else the default.
+- Only a later version in the plan's name upgrades a server. Its hosts then convert the data, by the
+  rules in supervisor/fleet/core/data_states.py.
+- The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
+  the servers that have that version, or that configure that job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from hart.ident import Ident
+from hart.runtime.database_data import get_major_version
+from hart.runtime.postgresql_variant import (
+    DEFAULT_VERSION,
+    OLDEST_VERSION,
+    POSTGRESQL,
+    Variant,
+    parse_plan_name,
+)
+from stead.files.completed_fleet import FleetWithBackups
+from stead.files.fleet_file import FleetFile
+from stead.plan.lines import PlanLine
+from stead.plan.ring_state import RingState
+from steadlib.errors import ConflictError
+from supervisor.cli.host.host_plan import get_path
+from supervisor.fleet.core.declaration import Declaration, DeclaredData
+
+CLASSIC_VERSION: Final = 15
+
+
+def _read_variant(fleet: FleetFile, name: str) -> Variant | None:
+    plan = fleet.plans.get(name)
+    return parse_plan_name(plan.text) if plan is not None and plan.is_shipped else None
+
+
+def _read_version(release: str | None) -> int:
+    ident = Ident.parse(release) if release else None
+    major = get_major_version(ident) if ident is not None and ident.name == POSTGRESQL else ""
+    return int(major) if major.isdecimal() else 0
+
+
+def find_running_version(fleet: FleetFile, state: RingState, name: str) -> int:
+    """Return the version that a service runs, or else should run, or 0 if it is new."""
+    group = state.get_declared_group(name) or fleet.services[name].spec.service_group
+    declared = state.fleet.declaration.services.get(name)
+    declared_ident = str(declared.parse().ident) if declared is not None else None
+    return _read_version(state.get_group(group).release) or _read_version(declared_ident)
+
+
+def _choose_version(fleet: FleetWithBackups, state: RingState, name: str, asked: int) -> int:
+    service = fleet.services[name]
+    config = fleet.desired.config.get(service.spec.service_group, {})
+    if running := find_running_version(fleet, state, name):
+        return running
+    if name in fleet.saved and (saved := _read_version(fleet.saved[name].group.release)):
+        return saved
+    if get_path(config, ["backup", "repository"]):
+        return CLASSIC_VERSION
+    # The data of a renamed or removed server may still be there.
+    built = (_read_version(build.release) for build in state.fleet.declaration.builds)
+    default = asked if OLDEST_VERSION <= asked <= DEFAULT_VERSION else DEFAULT_VERSION
+    return next(filter(None, built), default)
+
+
+def list_new_clients(fleet: FleetFile, state: RingState) -> list[str]:
+    """Return the services with a plan that bind a PostgreSQL whose version is yet to be chosen."""
+    groups = {
+        str(service.spec.service_group)
+        for name, service in fleet.services.items()
+        if _read_variant(fleet, name) is not None and not find_running_version(fleet, state, name)
+    }
+    return [
+        name
+        for name in fleet.plans
+        if any(bind.group in groups for bind in fleet.services[name].spec.binds)
+    ]
+
+
+def choose_plans(
+    fleet: FleetWithBackups, state: RingState, asked_versions: Mapping[str, int] | None = None
+) -> FleetWithBackups:
+    """Return the file with a version in the name of each PostgreSQL plan but the classic one.
+
+    `asked_versions` has the version that each client declares.
+    """
+    plans = dict(fleet.plans)
+    for name, plan in fleet.plans.items():
+        variant = _read_variant(fleet, name)
+        if variant is not None and not variant.version:
+            group = str(fleet.services[name].spec.service_group)
+            asked = (
+                version
+                for client, version in (asked_versions or {}).items()
+                if any(bind.group == group for bind in fleet.services[client].spec.binds)
+            )
+            version = _choose_version(fleet, state, name, max(asked, default=0))
+            variant = replace(variant, version=version)
+            if variant != Variant(CLASSIC_VERSION):
+                plans[name] = replace(plan, text=variant.plan_name)
+    return replace(fleet, plans=plans)
+
+
+def find_upgrade(fleet: FleetFile, state: RingState, name: str) -> int:
+    """Return the version to which a service's hosts may convert its data, or 0."""
+    if (variant := _read_variant(fleet, name)) is None:
+        return 0
+    earlier = state.fleet.declaration.data.get(name, DeclaredData()).upgrade_to
+    is_later = 0 < find_running_version(fleet, state, name) < variant.version
+    return variant.version if is_later or earlier == variant.version else 0
+
+
+def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[PlanLine]:
+    """Yield the upgrades, or raise ConflictError if a server cannot get its version."""
+    for name, service in sorted(fleet.services.items()):
+        variant, running = _read_variant(fleet, name), find_running_version(fleet, state, name)
+        if variant is None or not variant.version or running in (0, variant.version):
+            continue
+        subject, facts = (
+            f"{fleet.source} [service.{name}]",
+            state.get_group(service.spec.service_group),
+        )
+        if variant.version < running:
+            raise ConflictError(
+                subject,
+                f"asks for PostgreSQL {variant.version}, which cannot open the data of {running}",
+                next=f'set plan = "{replace(variant, version=running).plan_name}"',
+            )
+        if new.data.get(name) == state.fleet.declaration.data.get(name):
+            continue  # The ring already has this upgrade.
+        if not facts.members or set(facts.members) != set(facts.serving):
+            cause = f"cannot be upgraded to PostgreSQL {variant.version} unless all members serve"
+            raise ConflictError(subject, cause, next="stead fleet status")
+        reason = (
+            f"its data is converted from PostgreSQL {running} to {variant.version}; it is "
+            "unavailable meanwhile, and cannot return afterwards"
+        )
+        yield PlanLine("upgrade", name, reason, state.name_members(facts.members), is_removal=True)

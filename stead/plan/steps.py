@@ -1,0 +1,203 @@
+"""The steps of a fleet's plan. planner.py chooses them, and apply/executor.py carries them out.
+
+A step is a value that has everything needed to carry it out. Its `lines` tell the user what it
+changes, so a step that only waits or checks has none. Two steps that begin and finish the same work
+share their lines. The classes are in the order in which the steps run.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from stead.files.completed_fleet import CompletedFleet
+from stead.hosts.operations import ChooseAuthority
+from stead.plan.lines import PlanLine
+from stead.plan.network import NetworkPlan
+from stead.plan.ring_state import RingState
+from stead.plan.secrets.plan import SecretPlan
+from steadlib.errors import SteadError
+from supervisor.certificates.messages import ChangeCertificateHosts
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.outcome import Finding
+from supervisor.fleet.messages import GroupRequest
+
+# --- Before the revision
+
+
+class TakeOverServices(Struct, frozen=True, kw_only=True):
+    """Declare a project's services as they run. The other steps are then planned again."""
+
+    lines: tuple[PlanLine]
+    fleet: CompletedFleet
+    state: RingState
+    declaration: Declaration  # That of the whole file.
+
+
+class StoreSecrets(Struct, frozen=True, kw_only=True):
+    """Obtain and store the new values, and allow the present readers to add the new hosts."""
+
+    lines: tuple[PlanLine, ...]
+    secrets: SecretPlan
+
+
+class DiscardCertificates(Struct, frozen=True, kw_only=True):
+    """Delete the proxy's secrets that only lost hosts can read, so that they are created again."""
+
+    lines: tuple[PlanLine]
+    lost_keys: tuple[str, ...]
+    stored_keys: tuple[str, ...]  # All secrets of the proxy.
+
+
+class ShareCertificate(Struct, frozen=True, kw_only=True):
+    """Have a reader of a restricted certificate pass it on to further hosts."""
+
+    lines: tuple[PlanLine]
+    request: ChangeCertificateHosts
+    member_id: str
+
+
+class SetCertificateAuthority(Struct, frozen=True, kw_only=True):
+    """Have a member store the account of a CA, once that has issued the certificates in use."""
+
+    lines: tuple[PlanLine]
+    choice: ChooseAuthority
+    member_id: str
+
+
+class RestoreGroupFiles(Struct, frozen=True, kw_only=True):
+    """Give a new group the uploaded files and the certificates of its newest backup."""
+
+    lines: tuple[PlanLine]
+    group: str
+    files: dict[str, str]  # In Base64, as in the backup.
+    secrets: dict[str, str]
+    documents: dict[str, str]  # The descriptions of the certificates, also in Base64.
+    readers: list[str]
+    stamp: float
+
+
+class ConnectPrivateNetwork(Struct, frozen=True, kw_only=True):
+    """Link the hosts and move their traffic, so that a new service starts at its final address."""
+
+    lines: tuple[PlanLine, ...]
+    network: NetworkPlan
+    hosts_by_group: dict[str, set[str]]
+
+
+class CopyRingKeyToCloud(Struct, frozen=True, kw_only=True):
+    """Store the ring key for new instances, which proves that an expulsion could replace it."""
+
+    lines: tuple[PlanLine, ...]
+
+
+# --- The revision
+
+
+class PublishRevision(Struct, frozen=True, kw_only=True):
+    """Give the ring the file's declaration, which the hosts then carry out or undo by themselves.
+
+    The ring ignores a declaration that it already has.
+    """
+
+    host_lines: tuple[PlanLine, ...]  # These also have the settings of the whole fleet.
+    service_lines: tuple[PlanLine, ...]
+    declaration: Declaration
+    expected_revision: int
+    groups: dict[str, GroupRequest]
+    new_configs: dict[str, str]
+    successors: dict[str, tuple[str, ...]]  # The services that need the ports or data of each.
+    retry: bool
+
+    @property
+    def lines(self) -> tuple[PlanLine, ...]:
+        return self.host_lines + self.service_lines
+
+
+class GrantSecretAccess(Struct, frozen=True, kw_only=True):
+    """Wait until the new hosts can read their secrets, and give AWS roles their access."""
+
+    lines: tuple[PlanLine, ...]
+    secrets: SecretPlan
+
+
+class AwaitHosts(Struct, frozen=True, kw_only=True):
+    """Wait until the hosts follow the revision. This fails if they roll it back."""
+
+    wait_s: float
+
+
+class RefuseRolledBackGroups(Struct, frozen=True, kw_only=True):
+    """Fail a command that does not wait, because a part of the file stays rolled back."""
+
+    findings: tuple[Finding, ...]
+
+
+# --- Once the hosts follow the revision
+
+
+class RemoveSecretAccess(Struct, frozen=True, kw_only=True):
+    """Remove the former readers that the hosts have not removed by themselves."""
+
+    lines: tuple[PlanLine, ...]
+    secrets: SecretPlan
+
+
+class TrimPrivateNetwork(Struct, frozen=True, kw_only=True):
+    """Take unused hosts and groups out of the network, and report a link that is still broken."""
+
+    lines: tuple[PlanLine, ...]
+    network: NetworkPlan
+
+
+class ExpelHosts(Struct, frozen=True, kw_only=True):
+    """Stop the hosts that have left the file, and replace the keys that they know."""
+
+    lines: tuple[PlanLine, ...]
+    member_ids: frozenset[str]
+
+
+class ReportFailedHosts(Struct, frozen=True, kw_only=True):
+    """Fail the command, because the file was applied without some of its hosts."""
+
+    errors: tuple[SteadError, ...]
+
+
+class DeleteOldBuilds(Struct, frozen=True, kw_only=True):
+    """Delete the releases that the revision stops recording from the depot that Stead runs."""
+
+    releases: tuple[str, ...]
+
+
+class CheckRequirements(Struct, frozen=True, kw_only=True):
+    """Wait for the certificates, and require that the hosts find every requirement met."""
+
+    fleet: CompletedFleet
+    wait_s: float
+
+
+class FinishCloudStack(Struct, frozen=True, kw_only=True):
+    """Remove what the file no longer has from the stack, and wait for its load balancer.
+
+    The user has confirmed this before the ring's plan, together with the stack's growth.
+    """
+
+
+class VisitFromOutside(Struct, frozen=True, kw_only=True):
+    """Require that this machine reaches the fleet's domains and published ports."""
+
+
+SecretStep = StoreSecrets | GrantSecretAccess | RemoveSecretAccess
+CertificateStep = DiscardCertificates | ShareCertificate | SetCertificateAuthority
+LoginStep = ConnectPrivateNetwork | TrimPrivateNetwork | CopyRingKeyToCloud | ExpelHosts
+ShownStep = (
+    TakeOverServices
+    | SecretStep
+    | CertificateStep
+    | RestoreGroupFiles
+    | LoginStep
+    | PublishRevision
+)
+CheckStep = (
+    AwaitHosts | RefuseRolledBackGroups | ReportFailedHosts | CheckRequirements | VisitFromOutside
+)
+Step = ShownStep | CheckStep | DeleteOldBuilds | FinishCloudStack

@@ -1,0 +1,1 @@
+"""The places where a fleet can run: SSH hosts, AWS, and this machine."""

@@ -1,0 +1,57 @@
+"""Apply a fleet file on this machine: start its supervisor and its depot, and then apply it.
+
+The fleet's only host is `localhost`. A depot that the file names is used only if some service has
+no plan. A dry run starts nothing, and plans for an empty ring if no supervisor is running.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from msgspec.structs import replace
+
+from stead.apply.options import ApplyOptions
+from stead.apply.outline import apply_to_target
+from stead.apply.output import show_plan_without_ring
+from stead.apply.packages.machines import BuildMachines
+from stead.apply.planning import plan_new_ring
+from stead.apply.ring import Ring
+from stead.apply.target import Target
+from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.plan.lines import PlanLine
+from stead.plan.placement import HostSetup
+from stead.targets.local.machine import LocalMachine
+from supervisor.model.messages.ring import GetRingStatus
+
+
+def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
+    machine = LocalMachine(fleet)
+    # This also rejects an invalid file before anything is started.
+    first_lines = plan_new_ring(fleet, options, may_exist=machine.directory.exists())
+    if options.dry_run and machine.read_supervisor_build() is None:
+        setup_line = PlanLine("set up", LOCAL_HOST, f"start a supervisor in {machine.directory}")
+        return show_plan_without_ring(fleet, [setup_line, *first_lines], [], options)
+    # The packages of plans are built for this machine, and stay on it.
+    uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
+    if not options.dry_run:
+        machine.create_directory()
+        machine.start_supervisor()
+        if uses_own_depot:
+            machine.depot.start()
+            if fleet.origin_keys:
+                machine.depot.add_keys(fleet.origin_keys)
+    if uses_own_depot:
+        fleet = replace(fleet, depot_url="")
+    ring = Ring(machine.client)
+    setup = HostSetup(
+        member_ids={LOCAL_HOST: ring.send(GetRingStatus()).member},
+        depot_url=machine.depot.url if uses_own_depot else "",
+    )
+    with ExitStack() as cleanup:
+        machines = BuildMachines(
+            fleet=replace(fleet, builder=""),
+            cleanup=cleanup,
+            own_depot=machine.depot if uses_own_depot else None,
+            build_environ=machine.build_environ,
+        )
+        return apply_to_target(Target(ring=ring, setup=setup, machines=machines), fleet, options)

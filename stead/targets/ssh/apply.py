@@ -1,0 +1,170 @@
+"""Apply a fleet file that lists SSH hosts: set them up, and then apply it to their ring.
+
+The setup installs or upgrades Stead, joins the hosts into one ring, and starts the depot. It is
+skipped if the fleet is *settled*, which means that the ring shows that no host needs any of it. The
+*contact* is the host that receives the requests for the whole ring. A host on which the setup fails
+is left out, and the file is applied to the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stead.apply.backup_keys import list_available_keys, refuse_unkept_key
+from stead.apply.confirmation import confirm
+from stead.apply.options import ApplyOptions
+from stead.apply.outline import apply_to_target
+from stead.apply.output import show_plan_without_ring
+from stead.apply.packages.machines import BuildMachines
+from stead.apply.planning import plan_new_ring
+from stead.apply.review import review_file
+from stead.apply.ring import Ring
+from stead.apply.target import Target
+from stead.files.fleet_file import FleetFile
+from stead.hosts.operations import ChooseAuthority
+from stead.plan.lines import PlanLine
+from stead.plan.placement import HostSetup
+from stead.plan.ring_state import RingState
+from stead.plan.text import show_plan_lines
+from stead.targets.cloud import RingKeyCopy
+from stead.targets.ssh.client import SshClient
+from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.earlier_hosts import record_hosts
+from stead.targets.ssh.logins import SshLogins
+from stead.targets.ssh.packages import SshDepot, SshHosts
+from stead.targets.ssh.settled import find_settled_members
+from stead.targets.ssh.setup import Setup
+from steadlib.cli.console import say
+from steadlib.errors import SteadError
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
+
+
+class SshRing(Ring):
+    """A ring whose SSH hosts are reached on their own control sockets."""
+
+    def __init__(self, setup: HostSetup, connections: Connections) -> None:
+        super().__init__(SshClient(connections))
+        self._member_ids, self._connections = set(setup.member_ids.values()), connections
+        self._instance_members: set[str] = set()
+
+    def fetch_state(self, aws_roles: Iterable[str] = ()) -> RingState:
+        state, connections = super().fetch_state(aws_roles), self._connections
+        if connections.cloud is not None:
+            hosts = connections.identify_hosts(state.fleet).values()
+            self._instance_members = {host.member_id for host in hosts}
+            return state
+        # A host that is leaving the file may be the only one that can pass on a secret.
+        for key, host in state.fleet.declaration.hosts.items():
+            is_leaving = key not in connections.fleet.hosts
+            if "@" in key and is_leaving and host.member_id not in self._member_ids:
+                connections.add_former_hosts([key])
+                connections.former_members[host.member_id] = key
+        return state
+
+    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Have the host create the account, so that its key never reaches this machine."""
+        connections = self._connections
+        connections.open_member(connections.find_entry(member_id)).call(choice)
+
+    def has_socket_of(self, member_id: str) -> bool:
+        if self._connections.cloud is not None:
+            return member_id in self._instance_members
+        return member_id in self._member_ids or member_id in self._connections.former_members
+
+
+def apply_over_ssh(fleet: FleetFile, options: ApplyOptions, key_copy: RingKeyCopy | None) -> int:
+    """Apply a file, and return the exit code. Only a fleet with AWS roles has a `key_copy`."""
+    with Connections(fleet) as connections:
+        setup, lines = Setup(connections, assume_yes=options.yes), list[PlanLine]()
+        connections.is_fleet_locked = options.is_fleet_locked
+        if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
+            if not options.dry_run:
+                connections.lock([connections.contact], "apply")
+        else:
+            lines = set_up_hosts(setup, options)
+            if not connections.contact:  # This dry run has no supervisor to ask.
+                first_lines = plan_new_ring(fleet, options) if setup.is_new_ring else []
+                drift = list(map(str, connections.failures.values()))
+                return show_plan_without_ring(fleet, [*lines, *first_lines], drift, options)
+            if options.dry_run and not options.as_json:
+                show_plan_lines(lines)
+            members = setup.list_members() if options.dry_run else connections.usable
+            member_ids = {entry: connections.open_member(entry).member_id for entry in members}
+        if not options.dry_run:
+            record_hosts(fleet)
+        has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
+        result = HostSetup(
+            member_ids=member_ids,
+            depot_url=setup.depot.url if setup.depot else "",
+            depot_authority=setup.depot.authority if setup.depot else "",
+            depot_host=setup.depot_host if has_chosen_depot else "",
+            lines=tuple(lines),
+            failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
+        )
+        machines = BuildMachines(
+            fleet=fleet,
+            cleanup=connections,
+            assume_yes=options.yes,
+            own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
+            hosts=SshHosts(connections),
+        )
+        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, key_copy)
+        target = Target(ring=ring, setup=result, machines=machines, logins=logins)
+        return apply_to_target(target, fleet, options)
+
+
+def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
+    """Plan the setup of all hosts, carry it out unless this is a dry run, and return its lines."""
+    fleet = setup.fleet
+    if not options.dry_run:
+        setup.connections.try_each(setup.connections.log_in)
+        setup.connections.lock_fleet(setup.connections.usable, "apply")
+    setup.survey()
+    state = read_ring(setup)
+    setup.place_depot(state.fleet if state else None)
+    setup.programs.choose(state, is_new_ring=setup.is_new_ring)
+    lines = [
+        PlanLine(
+            "set up", entry, ", ".join(parts), shown_subject=setup.connections.introduce(entry)
+        )
+        for entry, parts in setup.describe().items()
+    ]
+    # An invalid file is rejected before the setup changes any host.
+    hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
+    if setup.is_new_ring:
+        plan_new_ring(fleet, options, hostnames)
+        if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
+            refuse_unkept_key(fleet)
+        lines[:0] = setup.plan_replacement()
+    elif state is not None and state.fleet.revision:
+        review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)
+    if options.dry_run:
+        if members := setup.list_members():
+            setup.choose_contact(members)
+        return lines
+    undo_lines = []
+    if lines and state is not None and options.clone is not None and not options.may_undo:
+        # An outdated clone must not give the ring key to a host that has been retired since.
+        undo_lines = options.clone.plan_undo(state.fleet.history)
+    if lines and not options.as_json:
+        say(f"setting up the hosts of the fleet {fleet.name}")
+        show_plan_lines([*undo_lines, *lines])
+    if not options.yes:
+        confirm([*undo_lines, *lines], can_prompt=options.can_prompt)
+    setup.run()
+    return lines
+
+
+def read_ring(setup: Setup) -> RingState | None:
+    """Return the state of the ring before the setup, if a member can be asked."""
+    state = None
+    for entry in setup.list_members():
+        try:
+            state = Ring(SshClient(setup.connections, entry)).fetch_state()
+        except SteadError:
+            continue  # The setup may upgrade or repair this host.
+        finally:
+            setup.connections.close_agent(entry)  # It must not outlive an upgrade.
+        if state.fleet.revision:
+            break
+    return state

@@ -1,0 +1,103 @@
+"""Notice that a new ring would take the place of an earlier one.
+
+Hosts without a ring key form a new ring, whose services start without data. That is wrong if the
+fleet has run before, and the file has only replaced all of its hosts. Two sources know the
+*earlier hosts*: this machine records those of its last apply, and Git has the file's versions.
+
+- If an earlier host still runs the fleet, the file must list it, so that its data can move.
+- Otherwise, the new ring needs confirmation like a removal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from hart.toml import loads
+from stead import clones
+from stead.files.environment_tables import select_environment
+from stead.files.fleet_file import HOST, FleetFile
+from stead.hosts.local_state import get_last_hosts_path
+from stead.missing_lines import MissingLine, refuse_missing_lines
+from stead.plan.lines import PlanLine
+from stead.targets.ssh.rules import HostSurvey
+from steadlib.errors import SteadError
+from steadlib.fields import Fields
+from steadlib.files import make_dirs, write_atomic
+from steadlib.limits import HOST_FILE_MAX
+from steadlib.listing import summarize_names
+
+
+def record_hosts(fleet: FleetFile) -> None:
+    """Record the hosts of a ring that exists. A read-only home directory must not stop an apply."""
+    path = _locate_record(fleet)
+    with suppress(OSError, SteadError):
+        make_dirs(path.parent, mode=0o700)
+        write_atomic(path, "\n".join(fleet.ssh_hosts).encode(), durable=False)
+
+
+def forget_hosts(fleet: FleetFile) -> None:
+    with suppress(OSError):
+        _locate_record(fleet).unlink()
+
+
+def _locate_record(fleet: FleetFile) -> Path:
+    return get_last_hosts_path(fleet.directory.resolve(), f"fleet.{fleet.name}")
+
+
+def list_earlier_hosts(fleet: FleetFile) -> list[str]:
+    """Return the hosts of this machine's last apply, and those that the file has dropped last."""
+    recorded = []
+    with suppress(OSError):
+        recorded = _locate_record(fleet).read_text().split()
+    return list(dict.fromkeys([*recorded, *_list_dropped_hosts(fleet)]))
+
+
+def _list_dropped_hosts(fleet: FleetFile) -> list[str]:
+    for text in clones.read_versions(fleet.directory, fleet.path.name, since=0):
+        if dropped := [host for host in _read_ssh_hosts(fleet, text) if host not in fleet.hosts]:
+            return dropped
+    return []
+
+
+def _read_ssh_hosts(fleet: FleetFile, text: str) -> list[str]:
+    """Return the SSH hosts that a version of the file has for the same ring."""
+    with suppress(SteadError):  # That version may be invalid, or lack the environment.
+        top = Fields(loads(text, thing=fleet.source, limit=HOST_FILE_MAX), fleet.source)
+        document = Fields(select_environment(top, fleet.environment), fleet.source)
+        if document.subtable("fleet").text("name", "") == fleet.name:
+            hosts = document.subtable("hosts").table
+            return [host for host in hosts if "@" in host and HOST.fullmatch(host)]
+    return []
+
+
+def plan_replacement(
+    fleet: FleetFile, earlier_hosts: Sequence[str], surveys: Mapping[str, HostSurvey]
+) -> list[PlanLine]:
+    """Return the line that confirms a new ring, or raise an error if the earlier one still runs.
+
+    `surveys` has the earlier hosts that can be reached.
+    """
+    refuse_missing_lines(
+        fleet.source,
+        (
+            MissingLine(
+                table=fleet.name_table("hosts"),
+                line=f'"{host}" = []',
+                reason=f"{host} still runs the fleet, so the new hosts would start a second one "
+                "without its data",
+                alternative="choose another name in [fleet] for a separate fleet",
+            )
+            for host, survey in surveys.items()
+            if survey.is_in_ring(fleet.name) and survey.runs_supervisor and survey.system.services
+        ),
+    )
+    if not earlier_hosts:
+        return []
+    reason = (
+        f"it was on {summarize_names(earlier_hosts)}, and none of the file's hosts has its state; "
+        "services start without their data, unless a backup has it"
+    )
+    advice = "list a host that has the fleet's data, so that the data can move"
+    return [PlanLine("replace", f"the ring {fleet.name}", reason, is_removal=True, advice=advice)]

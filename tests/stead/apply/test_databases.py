@@ -1,0 +1,368 @@
+"""A declared database gets its account and password. The tests use a simulated fleet."""
+
+import json
+from unittest.mock import patch
+
+import pytest
+
+from stead.plan.implied.standbys import count_synchronous_hosts
+from steadlib.errors import ConfigError, ConflictError
+from tests.support.fleet_planning import imply_nothing
+from tests.support.paths import PROJECT
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.fleet_files import (
+    apply,
+    plan,
+    read_declared_secret,
+    read_stored_config,
+    refuse,
+)
+from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
+
+pytestmark = pytest.mark.simulation
+BINDS = 'binds = ["postgresql:postgresql.default"]'
+REFERENCES = 'DATABASE_URL = "postgresql.url"'
+VARIABLES = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
+SESSION_KEY = {
+    "config.schema.json": json.dumps({"additionalProperties": True, "properties": VARIABLES})
+}
+
+
+def publish_server(fleet, kind, port, *, separates_accounts=True, chooses_standbys=True):
+    """Publish a test service with the real package's schema for its accounts."""
+    real = json.loads((PROJECT / "plans/postgresql/config.schema.json").read_text())
+    accounts = real["properties"]["accounts"]
+    if not separates_accounts:
+        del accounts["additionalProperties"]["properties"]["database"]
+    schema = {"properties": {"accounts": accounts}, "$defs": real["$defs"]}
+    if chooses_standbys:
+        schema["$comment"] = real["properties"]["settings"]["$comment"]
+    if kind == "redis":
+        schema["properties"]["accounts"] = False
+    files = {
+        "default.toml": DEFAULTS.replace("8080", str(port)) + "[application]\n",
+        "config.schema.json": json.dumps({**schema, "additionalProperties": True}),
+        "hooks/init": "#!/bin/sh\n# GROUP_FOUNDER\ntrue\n",  # It replicates, as the real one does.
+    }
+    fleet.publish(f"t/{kind}/1", files)
+
+
+def publish_client(
+    fleet, name, login="", *, kind="postgresql", connections=REFERENCES, version=1, files=None
+):
+    port = 8000 + sum(name.encode())
+    files = {
+        **(files or {}),
+        "default.toml": DEFAULTS.replace("8080", str(port)) + f'[{kind}]\npassword = ""\n{login}\n',
+        "BINDS_OPTIONAL": f"db=port\n{kind}=port\n",
+        "service.toml": PACKAGE["service.toml"] + '[connections]\nshared = ["DATABASE_URL"]\n',
+        "MANIFEST": f"[connections]\n{connections}\n",
+    }
+    return fleet.publish(f"t/{name}/{version}", files)
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet:
+        publish_server(fleet, "postgresql", 5432)
+        publish_server(fleet, "redis", 6379)
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        yield fleet
+
+
+def declare(name, keys=BINDS, ident="", role="app"):
+    return (
+        f'[service.{name}]\nident = "{ident or f"t/{name}"}"\nroles = ["{role}"]\n'
+        f'update.min_healthy_time = "2s"\n{keys}\n'
+    )
+
+
+def build_file(*tables, server=""):
+    hosts = '[hosts]\nh1 = ["app", "db"]\nh2 = ["app"]\n'
+    return hosts + (server or declare("postgresql", "", role="db")) + "".join(tables)
+
+
+def read_config(fleet, service):
+    return read_stored_config(fleet, f"{service}.default")
+
+
+def read_secret(fleet, service, key):
+    return read_declared_secret(fleet.hosts[0], f"{service}.default", key)
+
+
+def list_databases(fleet):
+    accounts = read_config(fleet, "postgresql")["accounts"]
+    return {name: account.get("database") for name, account in accounts.items()}
+
+
+def test_each_client_gets_its_own_account_database_and_password(fleet):
+    publish_client(fleet, "shop", 'account = "shop_user"\ndatabase = "shop_db"')
+    publish_client(fleet, "my-blog", 'account = "postgres"\ndatabase = "postgres"')
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    text = build_file(declare("shop"), declare("my-blog"), server=server)
+    apply(fleet, text, "--yes")
+    assert list_databases(fleet) == {"shop_user": "shop_db", "my_blog": "my_blog"}
+    assert read_config(fleet, "my-blog")["postgresql"]["account"] == "my_blog"
+    assert read_config(fleet, "postgresql")["listen"] == "*"
+    passwords = [read_secret(fleet, name, "postgresql.password") for name in ("shop", "my-blog")]
+    assert passwords[0] != passwords[1]
+    assert passwords[0] == read_secret(fleet, "postgresql", "accounts.shop_user.password")
+    assert read_secret(fleet, "postgresql", "replication_password")
+    apply(fleet, text, "--dry-run")
+
+    apply(fleet, text, "--yes", "--rotate", "shop_postgresql")
+    assert read_secret(fleet, "shop", "postgresql.password") != passwords[0]
+    apply(fleet, build_file(declare("shop"), server=server), "--yes")
+    assert list_databases(fleet) == {"shop_user": "shop_db"}
+
+
+@pytest.mark.parametrize("topology", ["standalone", "leader"])
+def test_a_server_on_localhost_listens_for_no_other_host(fleet, monkeypatch, topology):
+    monkeypatch.setattr("stead.plan.implied.databases.LOCAL_HOST", "h1")
+    server = declare("postgresql", f'topology = "{topology}"', role="db")
+    publish_client(fleet, "shop")
+    text = f'[hosts]\nh1 = ["app", "db"]\n{server}{declare("shop")}'
+
+    changes = plan(fleet, text)["configure postgresql.default"]["changes"]
+
+    assert "accounts.shop.database" in {change["key"] for change in changes}
+    assert "listen" not in {change["key"] for change in changes}
+
+
+def test_the_logins_stay_while_no_package_can_be_read(fleet):
+    publish_client(fleet, "shop")
+    text = build_file(declare("shop")).replace('h1 = ["app", "db"]', 'h1 = ["db"]')
+    apply(fleet, text, "--yes")
+    fleet.depot.is_reachable = False
+    apply(fleet, text, "--dry-run")
+
+
+def test_a_client_without_hosts_needs_no_password(fleet):
+    publish_client(fleet, "shop")
+    apply(
+        fleet,
+        build_file(declare("shop", role="spare"), "[role.spare]\n[role.app]\n"),
+        "--yes",
+        code=7,
+    )
+
+
+@pytest.mark.parametrize("need", ["server_version = 17", 'server_extensions = ["vector"]'])
+def test_another_postgresql_than_a_client_asks_for_must_be_accepted(fleet, need):
+    publish_client(fleet, "shop", need)
+    steps = plan(fleet, build_file(declare("shop")))
+    assert steps["accept another PostgreSQL for shop"]["removal"]
+
+
+def test_the_exported_file_applies_without_a_change(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    apply(fleet, run(fleet.hosts[0], "export", "--fleet"), "--dry-run")
+
+
+@pytest.mark.parametrize(
+    ("login", "connections"),
+    [
+        ('account = "shop"', REFERENCES),
+        ('account = "postgres"', 'PASSWORD = "postgresql.password"'),
+        ('account = "blog"\nliteral_password = "known"', REFERENCES),
+    ],
+    ids=["same names", "administrator", "literal password"],
+)
+def test_a_client_that_could_read_anothers_data_is_refused(fleet, login, connections):
+    publish_client(fleet, "shop", 'account = "shop"')
+    publish_client(fleet, "blog", login, connections=connections)
+    refuse(fleet, build_file(declare("shop"), declare("blog")), 3, "--yes")
+
+
+def test_clients_share_a_database_if_the_file_says_so(fleet):
+    tables = []
+    for name in ("shop", "worker"):
+        publish_client(fleet, name, files=SESSION_KEY)
+        tables += [declare(name), f'[config."{name}.default"]\npostgresql.account = "shop"\n']
+    apply(fleet, build_file(*tables), "--yes")
+    assert list_databases(fleet) == {"shop": "shop"}
+    assert len({read_secret(fleet, name, "env.SECRET_KEY") for name in ("shop", "worker")}) == 1
+    assert (
+        len({read_secret(fleet, name, "postgresql.password") for name in ("shop", "worker")}) == 1
+    )
+
+
+def test_an_administrator_gets_a_server_of_its_own(fleet):
+    publish_client(fleet, "shop", 'account = "postgres"', connections='A = "postgresql.password"')
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "postgresql")["application"]["user"] == "postgres"
+    password = read_secret(fleet, "shop", "postgresql.password")
+    assert password == read_secret(fleet, "postgresql", "accounts.app.password")
+
+
+def test_each_client_of_redis_needs_its_own_server_which_gets_a_free_port(fleet):
+    for name in ("shop", "blog"):
+        publish_client(fleet, name, kind="redis")
+    redis, shop = (
+        declare("redis", "", role="db"),
+        declare("shop", 'binds = ["redis:redis.default"]'),
+    )
+    blog = declare("blog", 'binds = ["redis:redis.default"]')
+    refuse(fleet, build_file(shop, blog, server=redis), 3, "--yes")
+    second = declare("second", "", "t/redis", role="db") + blog.replace(":redis.", ":second.")
+    apply(fleet, build_file(shop, second, server=redis), "--yes")
+    assert read_config(fleet, "second")["port"] == 6380
+    assert read_secret(fleet, "blog", "redis.password") == read_secret(fleet, "second", "password")
+
+
+def test_a_release_that_would_hide_its_data_is_refused(fleet):
+    first = publish_client(fleet, "shop", 'account = "shop"')
+    apply(fleet, build_file(declare("shop", ident=first)), "--yes")
+    renamed = publish_client(fleet, "shop", 'account = "store"', version=2)
+    refuse(fleet, build_file(declare("shop", ident=renamed)), 6, "--yes")
+
+
+SECRET = """[secret.login]
+keys = ["postgresql.default:accounts.app.password", "shop.default:postgresql.password"]
+generate = true
+"""
+
+
+def test_deleting_a_secret_table_keeps_the_database_and_the_password(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop"), SECRET), "--yes")
+    assert list_databases(fleet) == {"app": None}
+    password = read_secret(fleet, "shop", "postgresql.password")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert list_databases(fleet) == {"app": "app"}
+    assert read_secret(fleet, "postgresql", "accounts.app.password") == password
+
+
+def test_an_account_of_a_secret_table_gets_its_declared_database(fleet):
+    publish_client(fleet, "shop", 'database = "shop_db"')
+    apply(fleet, build_file(declare("shop"), SECRET), "--yes")
+    assert list_databases(fleet) == {"app": "shop_db"}
+
+
+def test_a_service_that_runs_without_a_password_is_left_alone(fleet):
+    publish_client(fleet, "shop", kind="redis")
+    fleet.hosts[0].load("t/redis")
+    for host in fleet.hosts:
+        host.load("t/shop", binds=["redis:redis.default"])
+    shop = declare("shop", 'binds = ["redis:redis.default"]')
+    steps = plan(fleet, build_file(shop, server=declare("redis", "", role="db")))
+    assert not [name for name in steps if name.startswith(("configure", "store"))]
+
+
+def test_an_older_server_package_serves_one_client(fleet):
+    publish_server(fleet, "postgresql", 5432, separates_accounts=False)
+    for name in ("shop", "blog"):
+        publish_client(fleet, name)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "postgresql")["application"]["database"] == "shop"
+    assert "--rebuild" in refuse(fleet, build_file(declare("shop"), declare("blog")), 3).stderr
+
+
+def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
+    publish_client(fleet, "shop")
+    text = build_file(declare("shop"))
+    with patch("stead.apply.planning.complete_file", imply_nothing):
+        apply(fleet, text, "--yes")
+    for host in fleet.hosts:
+        run(host, "svc", "stop", "shop")
+    fleet.wait(10)
+    assert not plan(fleet, text)
+
+
+def test_a_renamed_service_must_name_its_database_and_keeps_its_secrets(fleet):
+    publish_client(fleet, "shop", files=SESSION_KEY)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    secrets = [read_secret(fleet, "shop", key) for key in ("env.SECRET_KEY", "postgresql.password")]
+    renamed = build_file(declare("store", ident="t/shop"))
+    refuse(fleet, renamed, 6, "--yes")
+    apply(fleet, f'{renamed}[config."store.default"]\npostgresql.account = "shop"\n', "--yes")
+    assert list_databases(fleet) == {"shop": "shop"}
+    assert secrets == [
+        read_secret(fleet, "store", key) for key in ("env.SECRET_KEY", "postgresql.password")
+    ]
+
+
+@pytest.mark.parametrize(
+    "edit",
+    ['[config."shop.default"]\npostgresql.account = "other"\n', SECRET.replace(".app.", ".shop.")],
+    ids=["another account", "an own password"],
+)
+def test_an_edit_and_its_revert_return_to_the_first_database_and_key(fleet, edit):
+    publish_client(fleet, "shop", files=SESSION_KEY)
+    apply(fleet, build_file(declare("shop")), "--yes")
+    config, key = read_config(fleet, "shop"), read_secret(fleet, "shop", "env.SECRET_KEY")
+    apply(fleet, build_file(declare("shop"), edit), "--yes")
+    assert read_config(fleet, "shop")["env"] == config["env"]
+    assert list(list_databases(fleet).values()) == ["other" if "other" in edit else "shop"]
+    apply(fleet, build_file(declare("shop")), "--yes")
+    assert read_config(fleet, "shop") == config
+    assert read_secret(fleet, "shop", "env.SECRET_KEY") == key
+
+
+def test_a_literal_password_in_the_file_is_refused_instead_of_ignored(fleet):
+    publish_client(fleet, "shop")
+    config = '[config."shop.default"]\npostgresql.literal_password = "fixed"\n'
+    error = refuse(fleet, build_file(declare("shop"), config), ConfigError.exit_code, "--yes")
+    assert "literal_password" in error.stderr
+
+
+def test_a_server_gets_its_leader_before_its_standbys(fleet):
+    publish_client(fleet, "shop")
+    apply(fleet, build_file(declare("shop")), "--yes")
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    with_leader = build_file(declare("shop"), server=server)
+    with_standby = with_leader.replace('h2 = ["app"]', 'h2 = ["app", "db"]')
+    refuse(fleet, with_standby, ConflictError.exit_code, "--yes")
+    apply(fleet, with_leader, "--yes")
+    apply(fleet, with_standby, "--yes")
+
+
+def test_a_running_server_keeps_enough_hosts_for_synchronous_commits(fleet):
+    server = declare("postgresql", 'topology = "leader"', role="db")
+    publish_client(fleet, "shop")
+    alone = build_file(declare("shop"), server=server)
+    setting = '[config."postgresql.default"]\nsettings.synchronous_standby_names = "ANY 1 (*)"\n'
+    apply(fleet, alone, "--yes")
+
+    refuse(fleet, alone + setting, ConflictError.exit_code, "--yes")
+    apply(fleet, alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]') + setting, "--yes")
+    refuse(fleet, alone + setting, ConflictError.exit_code, "--yes")
+
+
+@pytest.mark.parametrize(
+    ("setting", "count"),
+    [(None, 1), ("", 1), ("*", 2), ("ANY 1 (*)", 2), ("first 2(*)", 3), ("ANY 1 (outside)", 1)],
+)
+def test_the_hosts_that_a_synchronous_setting_needs(setting, count):
+    assert count_synchronous_hosts(setting) == count
+
+
+@pytest.mark.parametrize("chooses_standbys", [True, False])
+def test_standbys_need_a_choice_only_if_the_package_does_not_make_it(tmp_path, chooses_standbys):
+    with simulated_fleet(tmp_path) as fleet:
+        publish_server(fleet, "postgresql", 5432, chooses_standbys=chooses_standbys)
+        fleet.add_hosts(2)
+        fleet.wait(5)
+        publish_client(fleet, "shop")
+        server = declare("postgresql", 'topology = "leader"', role="db")
+        alone = build_file(declare("shop"), server=server)
+        replicated = alone.replace('h2 = ["app"]', 'h2 = ["app", "db"]')
+        apply(fleet, alone, "--yes")
+
+        if chooses_standbys:
+            apply(fleet, replicated, "--yes")
+            assert "settings" not in read_config(fleet, "postgresql")
+        else:
+            refuse(fleet, replicated, ConflictError.exit_code, "--yes")
+            choice = '[config."postgresql.default"]\nsettings.synchronous_standby_names = ""\n'
+            apply(fleet, replicated + choice, "--yes")
+
+
+@pytest.mark.parametrize(("login", "code"), [("", 3), ('literal_password = ""', 12)])
+def test_a_client_that_would_not_get_its_password_is_refused(fleet, login, code):
+    publish_client(fleet, "shop", login, connections='HOST = "postgresql.host"')
+    text = build_file(declare("shop"), server=declare("postgresql", "isolate = true", role="db"))
+    apply(fleet, text, "--dry-run", code=code)

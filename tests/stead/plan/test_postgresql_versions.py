@@ -1,0 +1,61 @@
+"""A PostgreSQL server keeps its major version until its plan names a later one."""
+
+import pytest
+
+from stead.files.completed_fleet import FleetWithBackups
+from stead.files.fleet_file import parse_fleet_file
+from stead.plan import placement
+from stead.plan.declaring import declare_as_written
+from stead.plan.postgresql_versions import choose_plans, plan_upgrades
+from steadlib.errors import ConflictError
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.planning_messages import GroupFacts
+from tests.support.fleet_planning import build_ring_state
+
+
+def build_inputs(plan, running="", *, serving=("h1",), **tables):
+    service = {"db": {"plan": plan, "roles": ["web"]}}
+    document = {"fleet": {"name": "shop"}, "hosts": {"h1": ["web"]}, "service": service, **tables}
+    release = f"shop/postgresql/{running}/20270101000000"
+    facts = GroupFacts(members=["h1"], serving=list(serving), release=release)
+    state = build_ring_state(Declaration(), {"db.default": facts} if running else {})
+    return choose_plans(FleetWithBackups.start_from(parse_fleet_file(document, "-")), state), state
+
+
+def list_upgrades(fleet, state):
+    declaration = declare_as_written(fleet, state, placement.HostSetup())
+    return list(plan_upgrades(fleet, declaration, state)), declaration.data.get("db")
+
+
+@pytest.mark.parametrize(
+    ("plan", "running", "chosen"),
+    [
+        ("postgresql", "", "postgresql@18"),
+        ("postgresql", "15.18", "postgresql"),
+        ("postgresql", "17.2", "postgresql@17"),
+        ("postgresql+vector", "16.1", "postgresql@16+vector"),
+        ("postgresql@16", "", "postgresql@16"),
+    ],
+)
+def test_a_plan_without_a_version_keeps_the_running_one(plan, running, chosen):
+    fleet, state = build_inputs(plan, running)
+    assert fleet.plans["db"].text == chosen
+    assert list_upgrades(fleet, state) == ([], None)
+
+
+def test_a_server_with_the_older_backup_job_gets_the_package_that_has_it():
+    fleet, _ = build_inputs("postgresql", config={"db.default": {"backup": {"repository": "/x"}}})
+    assert not fleet.plans["db"].is_included
+
+
+def test_a_later_version_is_an_upgrade_that_needs_confirmation():
+    (step,), data = list_upgrades(*build_inputs("postgresql@18", "15.18"))
+    assert step.is_removal
+    assert data.upgrade_to == 18
+
+
+def test_an_earlier_version_or_a_member_that_does_not_serve_is_refused():
+    with pytest.raises(ConflictError):
+        list_upgrades(*build_inputs("postgresql@17", "18.1"))
+    with pytest.raises(ConflictError):
+        list_upgrades(*build_inputs("postgresql@18", "17.1", serving=()))

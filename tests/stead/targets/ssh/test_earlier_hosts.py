@@ -1,0 +1,90 @@
+"""Test that replacing all hosts of a fleet starts no second, empty fleet unasked."""
+
+import tomllib
+
+import pytest
+
+from stead.apply.confirmation import confirm
+from stead.clones import run_git
+from stead.files.fleet_file import parse_fleet_file
+from stead.targets.ssh import earlier_hosts
+from stead.targets.ssh.rules import HostSurvey
+from steadlib.errors import ConflictError
+from tests.support.errors import raises_error
+
+FILE = """
+fleet.name = "{name}"
+service.web = {{ ident = "t/web", roles = ["web"] }}
+hosts."me@{host}" = ["web"]
+environments.staging.hosts."me@test" = ["web"]
+"""
+RUNNING = {"keys": "shop-1", "supervisor": "active", "services": "web"}
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+    def write(host, name="shop", environment="production"):
+        path, text = tmp_path / "fleet.toml", FILE.format(host=host, name=name)
+        path.write_text(text)
+        return parse_fleet_file(tomllib.loads(text), str(path), environment)
+
+    return write
+
+
+def commit(directory):
+    identity = ("-c", "user.name=ann", "-c", "user.email=ann@example.org")
+    for arguments in (["init"], ["add", "fleet.toml"], [*identity, "commit", "-m", "edit"]):
+        assert run_git(directory, *arguments).ok
+
+
+def survey(**facts):
+    return HostSurvey.parse("\n".join(f"stead-survey {name} {facts[name]}" for name in facts))
+
+
+def test_git_knows_the_hosts_that_the_same_ring_had(write, tmp_path):
+    first = write("old")
+    commit(tmp_path)
+    assert earlier_hosts.list_earlier_hosts(first) == []
+    replaced = write("new")
+    assert earlier_hosts.list_earlier_hosts(replaced) == ["me@old"]
+    commit(tmp_path)
+    assert earlier_hosts.list_earlier_hosts(replaced) == ["me@old"]
+    assert earlier_hosts.list_earlier_hosts(write("new", environment="staging")) == []
+    assert earlier_hosts.list_earlier_hosts(write("new", name="other")) == []
+
+
+def test_this_machine_knows_its_last_hosts_until_they_are_purged(write):
+    fleet = write("old")
+    earlier_hosts.record_hosts(fleet)
+    assert earlier_hosts.list_earlier_hosts(write("new")) == ["me@old"]
+    assert earlier_hosts.list_earlier_hosts(fleet) == ["me@old"]  # It may have been reinstalled.
+    assert earlier_hosts.list_earlier_hosts(write("new", environment="staging")) == []
+    earlier_hosts.forget_hosts(fleet)
+    assert earlier_hosts.list_earlier_hosts(fleet) == []
+
+
+def test_a_first_ring_needs_no_confirmation(write):
+    assert earlier_hosts.plan_replacement(write("new"), [], {}) == []
+
+
+@pytest.mark.parametrize(
+    "surveys",
+    [
+        {},
+        {"me@old": survey(**RUNNING | {"supervisor": "inactive"})},
+        {"me@old": survey(**RUNNING | {"keys": "other-1"})},
+    ],
+)
+def test_a_ring_that_replaces_a_lost_or_stopped_one_needs_confirmation(write, surveys):
+    steps = earlier_hosts.plan_replacement(write("new"), ["me@old"], surveys)
+    with pytest.raises(ConflictError):
+        confirm(steps, can_prompt=False)
+
+
+def test_an_earlier_host_that_still_runs_the_fleet_must_be_listed(write):
+    with raises_error("missing_lines") as caught:
+        earlier_hosts.plan_replacement(write("new"), ["me@old"], {"me@old": survey(**RUNNING)})
+    (missing,) = caught.value.data["lines"]
+    assert (missing["table"], tomllib.loads(missing["line"])) == ("hosts", {"me@old": []})
