@@ -11,16 +11,16 @@ from supervisor.api.feature_hooks import HOOKS
 from supervisor.certificates import handlers as certificate_handlers
 from supervisor.certificates.hooks import CertificateHooks
 from supervisor.feature_list import import_from_features
-from supervisor.fleet import handlers as fleet_handlers
+from supervisor.fleet import handlers
 from supervisor.fleet.hooks import FleetHooks
-from supervisor.health import handlers as health_handlers
+from supervisor.health import handlers
 from supervisor.health.hooks import HealthHooks
 
 
 @cache
 def assemble() -> None:
     """Register the handlers and the hooks. Call this before a supervisor starts."""
-    layers = (commands, conflicts, lock, fleet_handlers, certificate_handlers, health_handlers)
+    layers = (commands, conflicts, lock, fleet_handlers, certificate_handlers, handlers)
     for package in (*layers, *import_from_features("handlers")):
         import_handlers(package)
     HOOKS.extend((FleetHooks(), CertificateHooks(), HealthHooks()))

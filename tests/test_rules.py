@@ -44,11 +44,12 @@ def has_unchecked_claim(module: str, text: str, pure_modules: list[str]) -> bool
 
 def test_the_contract_checks_every_module_that_claims_to_do_no_io() -> None:
     linter = tomllib.loads((PROJECT / "pyproject.toml").read_text())["tool"]["importlinter"]
-    (pure_modules,) = (
-        contract["source_modules"]
+    pure_modules = [
+        module
         for contract in linter["contracts"]
         if "socket" in contract.get("forbidden_modules", ())
-    )
+        for module in contract["source_modules"]
+    ]
     planted = '"""Read files. This module performs no\nI/O."""'
     assert has_unchecked_claim("hart.core_dumps", planted, pure_modules)
     assert not has_unchecked_claim("hart.core.dumps", planted, pure_modules)

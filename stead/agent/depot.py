@@ -17,8 +17,7 @@ from typing import Final
 from depot.client.api import Depot
 from depot.client.lifecycle import fetch_inventory
 from hart.root import DEFAULT_ROOT, Root
-from stead.agent import control
-from stead.agent import depot_packages as own_depot
+from stead.agent import control, depot_packages
 from stead.agent.channel import Channel
 from stead.agent.depot_certificate import ensure_certificate, read_authority
 from stead.hosts.depot_unit import (
@@ -85,7 +84,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
     if not asyncio.run(is_accepted(token)):
         write_report_token(ROOT, url, share_new_token(url))
     if request.origin_keys:
-        asyncio.run(own_depot.add_keys(open_own_client(), request.origin_keys))
+        asyncio.run(depot_packages.add_keys(open_own_client(), request.origin_keys))
     return DepotAddress(url, read_authority(TLS_FILE))
 
 
@@ -105,7 +104,7 @@ def replace_depot_token(request: ReplaceDepotToken) -> None:
     former_token = read_report_token(ROOT, request.url)
     token = share_new_token(request.url)
     if asyncio.run(is_accepted(former_token)):
-        own_depot.revoke_token([PROGRAM], DATA_OPTION, former_token)
+        depot_packages.revoke_token([PROGRAM], DATA_OPTION, former_token)
     write_report_token(ROOT, request.url, token)
 
 
@@ -131,13 +130,13 @@ def open_own_client() -> Depot:
 
 
 def add_origin_keys(request: AddOriginKeys) -> None:
-    asyncio.run(own_depot.add_keys(open_own_client(), request.keys))
+    asyncio.run(depot_packages.add_keys(open_own_client(), request.keys))
 
 
 def publish_packages(request: PublishPackages) -> None:
     paths = [Path(INCOMING_DIR, Path(name).name) for name in request.names]
     try:
-        asyncio.run(own_depot.publish(open_own_client(), paths, request.keys, request.channel))
+        asyncio.run(depot_packages.publish(open_own_client(), paths, request.keys, request.channel))
     finally:
         for path in paths:
             for file in path.parent.glob(f"{path.name}*"):  # This includes the attestations.
@@ -145,7 +144,7 @@ def publish_packages(request: PublishPackages) -> None:
 
 
 def delete_releases(request: DeleteReleases) -> None:
-    asyncio.run(own_depot.delete(open_own_client(), request.releases))
+    asyncio.run(depot_packages.delete(open_own_client(), request.releases))
 
 
 async def is_accepted(token: str) -> bool:
@@ -186,12 +185,12 @@ def require_running() -> None:
 
 def grant_access(_: GrantDepotAccess) -> DepotAccess:
     require_running()
-    return DepotAccess(create_token("admin", own_depot.TOKEN_LIFETIME), find_authority())
+    return DepotAccess(create_token("admin", depot_packages.TOKEN_LIFETIME), find_authority())
 
 
 def create_token(scope: str, lifetime: str) -> str:
     try:
-        return own_depot.create_token([PROGRAM], DATA_OPTION, scope, lifetime)
+        return depot_packages.create_token([PROGRAM], DATA_OPTION, scope, lifetime)
     except ServiceError as error:
         error.next = f"journalctl -u {DEPOT_UNIT}"
         raise

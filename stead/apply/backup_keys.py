@@ -10,7 +10,8 @@ import hmac
 
 from stead.files.data_keys import PLACE_SUFFIX
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
-from stead.hosts.backup_keys import (
+from stead.hosts.backup_location import BackupPlace
+from stead.hosts.local_backup_keys import (
     KEY_VARIABLE,
     build_unkept_key_error,
     can_keep_key,
@@ -19,7 +20,6 @@ from stead.hosts.backup_keys import (
     read_supplied_keys,
     save_local_key,
 )
-from stead.hosts.backup_location import BackupPlace
 from steadlib.cli.console import say
 
 

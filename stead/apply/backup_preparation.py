@@ -15,13 +15,13 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from stead.apply import backup_keys as keys
+from stead.apply import backup_keys
 from stead.apply.backup_access import obtain_access
 from stead.apply.ring import Ring
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.data_keys import ACCESS_SECRET
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
-from stead.hosts import backup_keys as local_keys
+from stead.hosts import local_backup_keys
 from stead.hosts.backup_access import BUCKET_ADVICE
 from stead.hosts.backup_location import BackupPlace
 from stead.plan import placement
@@ -115,13 +115,17 @@ class BackupPreparation:
     def run(self) -> FleetWithBackups:
         fleet, earlier = self._fleet, self._earlier
         for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
-            advice = f"to change that, set another backup-to, and a new {local_keys.KEY_VARIABLE}"
+            advice = (
+                f"to change that, set another backup-to, and a new {local_backup_keys.KEY_VARIABLE}"
+            )
             raise UsageError(f"secret {name}", "follows from the fleet's backup key", next=advice)
         if self._stack is not None and self._is_dry_run:
             return self._plan_without_key()
         stack_key = self._stack.backup_key if self._stack else ""
-        available = keys.list_available_keys(fleet.name, stack_key)
-        matching = [key for key in available if keys.compute_fingerprint(key) == earlier.key_name]
+        available = backup_keys.list_available_keys(fleet.name, stack_key)
+        matching = [
+            key for key in available if backup_keys.compute_fingerprint(key) == earlier.key_name
+        ]
         if earlier.place != fleet.backups.place:
             return self._begin_location(matching or available)
         fleet = declare_backups(fleet, earlier.key_name, self._name_access())
@@ -131,7 +135,7 @@ class BackupPreparation:
             raise UsageError(
                 f"the backup key of {fleet.name}",
                 f"is needed for {summarize_names(unprovided)}, but {problem}",
-                next=keys.advise_key(fleet.name),
+                next=backup_keys.advise_key(fleet.name),
             )
         return self._provide(fleet, matching[0] if matching else "", unprovided)
 
@@ -145,7 +149,7 @@ class BackupPreparation:
 
     def _plan_without_key(self) -> FleetWithBackups:
         """Return the file for a caller who may only plan, and therefore cannot read any backup."""
-        fingerprint = self._earlier.key_name or keys.compute_fingerprint("")
+        fingerprint = self._earlier.key_name or backup_keys.compute_fingerprint("")
         fleet = declare_backups(self._fleet, fingerprint, self._name_access())
         names = [*map(name_key_secret, self._list_unprovided(fleet))]
         if not names and ACCESS_SECRET not in self._rotated_secrets:
@@ -155,8 +159,8 @@ class BackupPreparation:
     def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
-            keys.refuse_unkept_key(self._fleet)
-        *preferred, last = candidates or [local_keys.generate_key()]
+            backup_keys.refuse_unkept_key(self._fleet)
+        *preferred, last = candidates or [local_backup_keys.generate_key()]
         for key in preferred:
             try:
                 return self._provide_all(key)
@@ -164,11 +168,13 @@ class BackupPreparation:
                 continue
         fleet = self._provide_all(last)
         if not candidates and not self._is_dry_run:
-            keys.save_new_key(fleet.name, last)
+            backup_keys.save_new_key(fleet.name, last)
         return fleet
 
     def _provide_all(self, key: str) -> FleetWithBackups:
-        fleet = declare_backups(self._fleet, keys.compute_fingerprint(key), self._name_access())
+        fleet = declare_backups(
+            self._fleet, backup_keys.compute_fingerprint(key), self._name_access()
+        )
         return self._provide(fleet, key, fleet.declared_backups.services)
 
     def _list_unprovided(self, fleet: FleetWithBackups) -> list[str]:
@@ -185,7 +191,9 @@ class BackupPreparation:
     def _provide(
         self, fleet: FleetWithBackups, key: str, services: Sequence[str]
     ) -> FleetWithBackups:
-        values = {name_key_secret(name): keys.derive_service_key(key, name) for name in services}
+        values = {
+            name_key_secret(name): backup_keys.derive_service_key(key, name) for name in services
+        }
         is_rotated = ACCESS_SECRET in self._rotated_secrets
         if not fleet.declared_backups.services or not (services or is_rotated):
             return fleet
@@ -229,7 +237,9 @@ class BackupPreparation:
         try:
             return self._ring.send_to(host, request)
         except DeniedError as error:
-            error.next = f"{keys.advise_key(self._fleet.name)}; or set another backup-to or name"
+            error.next = (
+                f"{backup_keys.advise_key(self._fleet.name)}; or set another backup-to or name"
+            )
             raise
         except SteadError as error:
             error.cause += "; nothing was published"

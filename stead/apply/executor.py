@@ -17,9 +17,9 @@ from stead.apply.progress_log import ProgressLog
 from stead.apply.secret_requests import SecretRunner
 from stead.apply.takeover import take_over
 from stead.apply.target import Target
-from stead.plan import steps as plan_steps
+from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan
-from stead.plan.steps import CertificateStep, CheckStep, LoginStep, SecretStep, Step
+from stead.plan.plan_steps import CertificateStep, CheckStep, LoginStep, SecretStep, Step
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError, UnavailableError, joined
 from steadlib.listing import summarize_names

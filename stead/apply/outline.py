@@ -1,7 +1,7 @@
 """Apply a fleet file: build its services, plan, have the plan confirmed, and run it.
 
 `apply_to_target` is the outline. planning.py gathers the inputs, plan/planner.py turns them into
-the steps of plan/steps.py, and executor.py runs those steps.
+the steps of plan/plan_steps.py, and executor.py runs those steps.
 
 The hosts carry out everything that follows from the published revision, also if this command is
 interrupted. Running the command again resumes the other steps.

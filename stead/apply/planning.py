@@ -26,8 +26,7 @@ from stead.apply.target import Target
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.refusals import refuse_all
-from stead.plan import placement
-from stead.plan import ring_checks as checks
+from stead.plan import placement, ring_checks
 from stead.plan.backups import refuse_unprotected_data
 from stead.plan.certificates import needs_certificates
 from stead.plan.configuration import build_drafts, describe_unowned_keys
@@ -59,8 +58,10 @@ class BuiltFleet(Struct, frozen=True, kw_only=True):
 def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> BuiltFleet:
     """Read the file's backups, and find or build its releases."""
     state = target.ring.fetch_state(written.aws_roles)
-    checks.check_scope(written, state)
-    if any(checks.find_reference_errors(written, state)):  # The review names other mistakes too.
+    ring_checks.check_scope(written, state)
+    if any(
+        ring_checks.find_reference_errors(written, state)
+    ):  # The review names other mistakes too.
         review_file(written, state, target.setup, is_rollback=options.may_undo)
     fleet = choose_versions(prepare_backups(target, written, state, options), state)
     releases = find_releases(target, fleet, state, options)
@@ -203,13 +204,13 @@ def check_declaration(
     drafts = build_drafts(fleet, state)  # Each has a group's new spec and configuration.
     verdicts = fetch_verdicts(
         ring,
-        checks.build_removed_drafts(declaration, state) | drafts,
+        ring_checks.build_removed_drafts(declaration, state) | drafts,
         depot_url=declaration.depot_url,
         depot_authority=declaration.depot_authority,
         origin_keys=declaration.origin_keys,
     )
     own_verdicts = {group: verdicts[group] for group in drafts}
-    invalid_groups = checks.find_invalid_groups(fleet, drafts, verdicts)
+    invalid_groups = ring_checks.find_invalid_groups(fleet, drafts, verdicts)
     mistakes = find_mistakes(fleet, declaration, state, own_verdicts, is_rollback=options.may_undo)
     refuse_all([*invalid_groups, *mistakes, *completion.refusals])
     return verdicts

@@ -16,8 +16,7 @@ from hart.toml import loads
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.refusals import refuse_all
-from stead.plan import placement
-from stead.plan import ring_checks as checks
+from stead.plan import placement, ring_checks
 from stead.plan.configuration import build_drafts
 from stead.plan.declaring import declare_as_written
 from stead.plan.implied.complete import complete_file
@@ -45,7 +44,7 @@ def find_mistakes(
     is_rollback: bool,
 ) -> Iterator[SteadError]:
     """Yield the errors of a completed file. `verdicts` lacks the groups of unknown packages."""
-    yield from checks.find_host_conflicts(fleet, declaration, state, verdicts)
+    yield from ring_checks.find_host_conflicts(fleet, declaration, state, verdicts)
     if not is_rollback:  # Its file comes from Git, and cannot be corrected.
         yield from find_unmatched_names(fleet, state, verdicts)
         yield from find_distant_dependencies(fleet, declaration, state)
@@ -56,7 +55,7 @@ def review_file(
     fleet: FleetFile, state: RingState, setup: HostSetup, *, is_rollback: bool = False
 ) -> None:
     """Raise one error for everything that can be known without a host and without a build."""
-    checks.check_scope(fleet, state)
+    ring_checks.check_scope(fleet, state)
     declaration = declare_as_written(fleet, state, setup)
     errors = list(_find_structural_errors(fleet, declaration, state))
     if not is_rollback:  # A rollback runs earlier releases, not the plans of the working tree.
@@ -66,7 +65,7 @@ def review_file(
 
 def review_structure(fleet: FleetFile, state: RingState, setup: HostSetup) -> None:
     """Like `review_file`, but for a ring whose stored configuration is unknown."""
-    checks.check_scope(fleet, state)
+    ring_checks.check_scope(fleet, state)
     refuse_all(_find_structural_errors(fleet, declare_as_written(fleet, state, setup), state))
 
 
@@ -74,7 +73,7 @@ def _find_structural_errors(
     fleet: FleetFile, declaration: Declaration, state: RingState
 ) -> Iterator[SteadError]:
     """Yield the errors that depend neither on the packages nor on the stored configuration."""
-    yield from checks.find_reference_errors(fleet, state)
+    yield from ring_checks.find_reference_errors(fleet, state)
     try:
         validate(declaration)
     except InputError as error:
@@ -106,7 +105,7 @@ def _find_predicted_mistakes(
             verdict = _predict_verdict(group, drafts[group], prediction)
             verdicts[group] = replace(verdict, listening_members=state.get_group(group).serving)
     return [
-        *checks.find_invalid_groups(fleet, drafts, verdicts),
+        *ring_checks.find_invalid_groups(fleet, drafts, verdicts),
         *errors,
         *find_mistakes(completion.fleet, declaration, state, verdicts, is_rollback=False),
         *completion.refusals,

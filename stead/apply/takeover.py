@@ -14,9 +14,9 @@ from typing import Final
 
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
+from stead.plan.plan_steps import TakeOverServices
 from stead.plan.ring_state import RingState
 from stead.plan.running_services import list_running
-from stead.plan.steps import TakeOverServices
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import Declaration, DeclaredService, parse_spec

@@ -13,8 +13,8 @@ from msgspec import Struct
 from stead.apply.packages.machines import BuildMachines
 from stead.apply.ring import Ring
 from stead.plan.placement import HostSetup
+from stead.plan.plan_steps import LoginStep
 from stead.plan.ring_state import RingState
-from stead.plan.steps import LoginStep
 
 
 class HostLogins(Protocol):

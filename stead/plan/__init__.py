@@ -1,4 +1,4 @@
 """Compare a fleet's description with one snapshot of its ring, and choose the steps.
 
-Nothing here does I/O. planner.py is the entry point, and steps.py defines what can be done.
+Nothing here does I/O. planner.py is the entry point, and plan_steps.py defines the steps.
 """

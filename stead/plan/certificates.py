@@ -25,13 +25,13 @@ from stead.hosts.operations import ChooseAuthority
 from stead.hosts.site_settings import DEFAULT_AUTHORITY, NO_AUTHORITY
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
-from stead.plan.secrets.inputs import Inputs, list_access
-from stead.plan.steps import (
+from stead.plan.plan_steps import (
     CertificateStep,
     DiscardCertificates,
     SetCertificateAuthority,
     ShareCertificate,
 )
+from stead.plan.secrets.inputs import Inputs, list_access
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,

@@ -6,11 +6,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.plan import steps as plan_steps
+from stead.plan import plan_steps
 from stead.plan.lines import PlanLine, hide_placeholders
+from stead.plan.plan_steps import PublishRevision, ShownStep, Step, TakeOverServices
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.plan import SecretPlan
-from stead.plan.steps import PublishRevision, ShownStep, Step, TakeOverServices
 from steadlib.errors import SteadError
 
 # A reader learns of a host before its secrets, and of those before the services that need them.

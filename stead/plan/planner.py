@@ -16,9 +16,7 @@ from msgspec.structs import replace
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import UNBUILT_VERSION
-from stead.plan import leaving_hosts, placement
-from stead.plan import network as network_plan
-from stead.plan import steps as plan_steps
+from stead.plan import leaving_hosts, network_plan, placement, plan_steps
 from stead.plan.backups import check_renames, plan_data, plan_data_risks
 from stead.plan.certificates import plan_certificates
 from stead.plan.electors import ElectorPlan, plan_electors
@@ -26,6 +24,7 @@ from stead.plan.fleet_plan import FleetPlan
 from stead.plan.groups import GroupPlan, add_rounds, plan_groups
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import HostSetup
+from stead.plan.plan_steps import PublishRevision, ShownStep, Step
 from stead.plan.postgresql_versions import plan_upgrades
 from stead.plan.restoration import plan_restorations
 from stead.plan.ring_checks import find_successors
@@ -34,7 +33,6 @@ from stead.plan.running_services import list_running
 from stead.plan.secrets.inputs import Inputs
 from stead.plan.secrets.overlaps import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
-from stead.plan.steps import PublishRevision, ShownStep, Step
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
 from supervisor.fleet.core.declaration import Declaration

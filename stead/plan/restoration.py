@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stead.plan.lines import PlanLine
+from stead.plan.plan_steps import RestoreGroupFiles
 from stead.plan.secrets.inputs import Inputs, list_access
-from stead.plan.steps import RestoreGroupFiles
 from steadlib.listing import summarize_names
 from supervisor.model.secrets.restrictions import RESTRICTION_PREFIX, is_certificate_secret
 

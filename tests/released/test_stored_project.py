@@ -23,7 +23,7 @@ from stead.agent.backups.log_catalog import choose_recovery
 from stead.agent.backups.programs import DiskGuard
 from stead.agent.backups.restic import Repository
 from stead.agent.backups.staging import _read_settings
-from stead.hosts.backup_keys import read_local_keys
+from stead.hosts.local_backup_keys import read_local_keys
 from stead.project.configuration.project_file import parse
 from steadlib.messages import to_plain
 from supervisor.features.metrics.core.series import METRICS

@@ -22,7 +22,7 @@ from stead.agent.backups.log_archive.host import ArchiveHost
 from stead.agent.backups.log_rules import ServerAddress
 from stead.agent.backups.programs import ProgramRunner
 from stead.agent.root import ROOT
-from stead.hosts.backup_keys import generate_key
+from stead.hosts.local_backup_keys import generate_key
 from steadlib.files import make_dirs
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,

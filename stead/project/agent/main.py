@@ -24,14 +24,13 @@ from stead.hosts.protocol import (
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
-lazy from stead.agent import commands, control, received_images, system
-lazy from stead.agent import depot as depot_agent
-lazy from stead.agent import read_only as read_only_agent
+lazy from stead.agent import commands, control, depot, read_only, received_images, system
 lazy from stead.project.agent import (
     addresses,
     claims,
     cleanup,
     data_files,
+    fleet_hosts,
     group_state,
     images,
     included_packages,
@@ -41,7 +40,6 @@ lazy from stead.project.agent import (
     secret_store,
     services,
 )
-lazy from stead.project.agent import fleet_hosts as host_agent
 lazy from stead.project.agent.archiver import survey
 lazy from stead.project.agent.backup_and_restore import backups, cutover, sources, staging
 lazy from stead.project.agent.database_access import importing, servers, usage
@@ -76,8 +74,8 @@ def iter_operations() -> Iterator[Operations]:
     yield sources.OPERATIONS
     yield staging.OPERATIONS
     yield cutover.OPERATIONS
-    yield depot_agent.OPERATIONS
-    yield host_agent.OPERATIONS
+    yield depot.OPERATIONS
+    yield fleet_hosts.OPERATIONS
 
 
 @cache
@@ -86,9 +84,7 @@ def load_handlers(operations: Operations) -> Mapping[str, Handler]:
 
 
 def dispatch(call: Call, channel: Channel, *, is_read_only: bool = False) -> Response:
-    modules: Iterable[Operations] = (
-        [read_only_agent.OPERATIONS] if is_read_only else iter_operations()
-    )
+    modules: Iterable[Operations] = [read_only.OPERATIONS] if is_read_only else iter_operations()
     tables = (table for table in map(load_handlers, modules) if call.operation in table)
     return respond(call, next(tables, {}), channel)
 

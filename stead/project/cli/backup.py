@@ -16,9 +16,9 @@ from hart.archive.tar_sink import open_tar_sink
 from stead.agent.backups import choice
 from stead.agent.backups.backup_catalog import ListedBackup, describe_backup
 from stead.hosts import restore_time, running_jobs
-from stead.hosts.backup_keys import save_local_key
 from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.local_backup_keys import save_local_key
 from stead.hosts.operations import RunJob
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups

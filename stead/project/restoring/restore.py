@@ -16,8 +16,7 @@ from msgspec import Struct
 
 from stead.agent.backups import choice
 from stead.agent.backups.backup_settings import StagedBackup
-from stead.hosts import backup_keys as local_keys
-from stead.hosts import restore_time
+from stead.hosts import local_backup_keys, restore_time
 from stead.hosts.backup_access import BUCKET_ADVICE
 from stead.hosts.backup_location import BackupPlace
 from stead.hosts.host import map_concurrently
@@ -237,11 +236,14 @@ class Search:
 def list_keys(origin: Hosts, options: RestoreOptions) -> list[str]:
     service = origin.project.service
     host_keys = map_concurrently(origin.connected, lambda host: host.call(BackupKey(service)))
-    own_keys = [*local_keys.read_supplied_keys(), *local_keys.read_local_keys(service)]
+    own_keys = [
+        *local_backup_keys.read_supplied_keys(),
+        *local_backup_keys.read_local_keys(service),
+    ]
     candidates = [*options.keys, *host_keys, *own_keys]
     if not any(candidates):
         raise NotFoundError(
-            f"backup key {local_keys.get_backup_keys_path(service)}",
+            f"backup key {local_backup_keys.get_backup_keys_path(service)}",
             "not found on this machine",
             next="pass the key with --key FILE",
         )

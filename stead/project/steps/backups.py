@@ -11,8 +11,7 @@ import re
 from contextlib import closing, suppress
 from typing import Final
 
-from stead.hosts import backup_keys as local_keys
-from stead.hosts import running_jobs
+from stead.hosts import local_backup_keys, running_jobs
 from stead.hosts.backup_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
 from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
@@ -49,20 +48,23 @@ def require_kept_key(hosts: Hosts) -> None:
     """Refuse a new backup location if only the hosts would keep the key that opens it."""
     project = hosts.project
     has_location = bool(project.backup_location) and project.backup_schedule != BACKUPS_DISABLED
-    if not has_location or local_keys.can_keep_key():
+    if not has_location or local_backup_keys.can_keep_key():
         return
     if read_backup_state(hosts)[0].place == project.backup_location:
         return
     host_key = hosts.data_host.call(BackupKey(project.service))
-    supplied_keys = local_keys.read_supplied_keys()
+    supplied_keys = local_backup_keys.read_supplied_keys()
     if not host_key and not supplied_keys:
-        raise local_keys.build_unkept_key_error(project.service)
-    if host_key and host_key not in (*supplied_keys, *local_keys.read_local_keys(project.service)):
+        raise local_backup_keys.build_unkept_key_error(project.service)
+    if host_key and host_key not in (
+        *supplied_keys,
+        *local_backup_keys.read_local_keys(project.service),
+    ):
         raise UsageError(
             f"the backup key of {project.service}",
             "may exist only on the hosts, so the backups could not be read after their loss",
             next="run this command in a terminal on your own machine, which saves the key; or set "
-            f"{local_keys.KEY_VARIABLE} to that key",
+            f"{local_backup_keys.KEY_VARIABLE} to that key",
         )
 
 
@@ -75,19 +77,19 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     )  # A host without a key has "".
     state, _ = read_backup_state(hosts)
     has_backups = bool(state.place)
-    offered_keys = [*filter(None, [restored_key]), *local_keys.read_supplied_keys()]
+    offered_keys = [*filter(None, [restored_key]), *local_backup_keys.read_supplied_keys()]
     if restored_key and not has_backups:
         key = restored_key  # The hosts' key has never been used, so the restored key replaces it.
     else:
         # Prefer the data host's key, because it encrypts the existing backups. Generate a key only
         # if there is none anywhere.
         keys_by_preference = (keys_by_host[hosts.data_host], *stored_keys, *offered_keys)
-        key = next(filter(None, keys_by_preference), "") or local_keys.generate_key()
-    local_keys.save_local_key(service, key)
+        key = next(filter(None, keys_by_preference), "") or local_backup_keys.generate_key()
+    local_backup_keys.save_local_key(service, key)
     is_generated = not any(keys_by_host.values()) and not offered_keys
     if is_generated:
         say(
-            f"saved the backup encryption key to {local_keys.get_backup_keys_path(service)}; "
+            f"saved the backup encryption key to {local_backup_keys.get_backup_keys_path(service)}; "
             "keep a copy in a safe place"
         )
     map_concurrently(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from stead.apply import backup_keys as keys
+from stead.apply import backup_keys
 from stead.aws.template.settings import name_key_parameter
-from stead.hosts.backup_keys import generate_key
+from stead.hosts.local_backup_keys import generate_key
 from stead.targets.aws.account import Account
 from steadlib.errors import InputError
 
@@ -15,7 +15,7 @@ def provide_backup_key(account: Account, ring: str, *, is_external: bool = False
     """Return the stored key. The first command stores the user's own key, or a new one."""
     name = name_key_parameter(ring, is_external=is_external)
     if (parameter := account.find_parameter(name)) is None:
-        key, *_ = keys.list_available_keys(ring) or [generate_key()]
+        key, *_ = backup_keys.list_available_keys(ring) or [generate_key()]
         with suppress(InputError):  # Another command has just stored one.
             account.call("ssm", "PutParameter", Name=name, Value=key, Type="SecureString")
             return key

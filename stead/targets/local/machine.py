@@ -24,7 +24,7 @@ from depot.client.api import Depot
 from hart.installed.staging import remove_tree
 from hart.keys.cache import KeyCache, KeyKind, generate_ring_key
 from hart.root import Root
-from stead.agent import depot_packages as own_depot
+from stead.agent import depot_packages
 from stead.agent.lock import take_lock
 from stead.apply.packages.machines import Archives
 from stead.files.fleet_file import LOCAL_HOST, LOCAL_STATE_DIR, FleetFile, validate_name
@@ -260,7 +260,7 @@ class LocalDepot:
         if not (self.is_running and token_file.exists()):
             self._restart()
         if not parse_token(read_optional(token_file, limit=TOML_MAX) or b"", self.url):
-            token = own_depot.create_token(STEAD, self._data_option, "read", "10y")
+            token = depot_packages.create_token(STEAD, self._data_option, "read", "10y")
             store_token(self._machine.root, self.url, token)
 
     def _restart(self) -> None:
@@ -286,10 +286,12 @@ class LocalDepot:
     @cached_property
     def token(self) -> str:
         """An administrator's token, which is created from the depot's data directory."""
-        return own_depot.create_token(STEAD, self._data_option, "admin", own_depot.TOKEN_LIFETIME)
+        return depot_packages.create_token(
+            STEAD, self._data_option, "admin", depot_packages.TOKEN_LIFETIME
+        )
 
     def add_keys(self, keys: Sequence[str]) -> None:
-        asyncio.run(own_depot.add_keys(Depot(self.url, token=self.token), keys))
+        asyncio.run(depot_packages.add_keys(Depot(self.url, token=self.token), keys))
 
     def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
         """Upload archives, which `keys` must verify. The release may also join `channel`."""
@@ -297,7 +299,9 @@ class LocalDepot:
             paths = [Path(artifact.path) for artifact in archives.artifacts]
             if archives.agent.is_remote:  # Another environment has built them.
                 paths = [download(archives.agent, str(path), Path(directory)) for path in paths]
-            asyncio.run(own_depot.publish(Depot(self.url, token=self.token), paths, keys, channel))
+            asyncio.run(
+                depot_packages.publish(Depot(self.url, token=self.token), paths, keys, channel)
+            )
 
     def delete(self, releases: Sequence[str]) -> None:
-        asyncio.run(own_depot.delete(Depot(self.url, token=self.token), releases))
+        asyncio.run(depot_packages.delete(Depot(self.url, token=self.token), releases))

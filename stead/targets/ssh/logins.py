@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import assert_never
 
-from stead.plan import steps as plan_steps
+from stead.plan import plan_steps
 from stead.plan.ring_state import RingState
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh import expulsion

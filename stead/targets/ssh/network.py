@@ -20,10 +20,10 @@ from typing import Final
 from stead.clones import get_deployer_name
 from stead.hosts import network_rules, tunnels
 from stead.hosts.host import HostConnection, map_concurrently
-from stead.plan import network as network_plan
-from stead.plan.network import NetworkPlan, get_network
+from stead.plan import network_plan
+from stead.plan.network_plan import NetworkPlan, get_network
+from stead.plan.plan_steps import ConnectPrivateNetwork, TrimPrivateNetwork
 from stead.plan.ring_state import RingState
-from stead.plan.steps import ConnectPrivateNetwork, TrimPrivateNetwork
 from stead.targets.ssh.setup import Setup
 from steadlib.cli.console import say, warn
 from steadlib.cli.live_line import show_still_running

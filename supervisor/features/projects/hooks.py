@@ -12,5 +12,5 @@ from supervisor.fleet.data.keeper import DataKeeper
 
 class Hooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        host.parts[DataKeeper].undeclared = ProjectData(host)
+        host.parts[DataKeeper].use_undeclared_guard(ProjectData(host))
         yield ProjectWatch(host)

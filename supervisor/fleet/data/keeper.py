@@ -57,6 +57,9 @@ class DataKeeper(HostPart, DataGuard):
         for name in self._records.local:  # The first facts must not withdraw these reports.
             self._update_report(name, self.find(name).build_report(self.read_view(name)))
 
+    def use_undeclared_guard(self, guard: UndeclaredData) -> None:
+        self.undeclared = guard
+
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
 

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from hart.runtime.local_files import has_data_variable
 from hart.toml import dumps
-from stead.apply import backup_keys as keys
+from stead.apply import backup_keys
 from stead.apply.packages.releases import Releases
 from stead.files.completed_fleet import CompletedFleet
-from stead.hosts import backup_keys as local_keys
+from stead.hosts import local_backup_keys
 from stead.plan.backups import plan_data_risks
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
@@ -500,10 +500,10 @@ def test_a_variable_with_the_data_directory_is_a_sign_of_data(line, is_found):
 
 
 def test_a_supplied_key_replaces_that_of_a_stack(environ, monkeypatch):
-    monkeypatch.delenv(local_keys.KEY_VARIABLE, raising=False)
-    assert keys.list_available_keys("fleet", "stored") == ["stored"]
-    monkeypatch.setenv(local_keys.KEY_VARIABLE, "new")
-    assert keys.list_available_keys("fleet", "stored") == ["new"]
+    monkeypatch.delenv(local_backup_keys.KEY_VARIABLE, raising=False)
+    assert backup_keys.list_available_keys("fleet", "stored") == ["stored"]
+    monkeypatch.setenv(local_backup_keys.KEY_VARIABLE, "new")
+    assert backup_keys.list_available_keys("fleet", "stored") == ["new"]
 
 
 def test_a_job_without_a_terminal_must_supply_the_key_of_a_new_location(fleet, worker, environ):

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stead.hosts import backup_keys as local_keys
+from stead.hosts import local_backup_keys
 from stead.project.steps import backups
 from steadlib.errors import UsageError
 from supervisor.model.backups.backup_state import BackupState
@@ -30,12 +30,12 @@ BUCKET = "s3://bucket/backups"
 def test_a_new_location_needs_a_key_that_is_kept(situation, is_refused, monkeypatch, tmp_path):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setenv("CI", situation.get("ci", ""))
-    monkeypatch.setenv(local_keys.KEY_VARIABLE, situation.get("supplied", ""))
+    monkeypatch.setenv(local_backup_keys.KEY_VARIABLE, situation.get("supplied", ""))
     monkeypatch.setattr("sys.stderr.isatty", lambda: "has_terminal" in situation)
     state = BackupState(place=situation.get("place", ""))
     monkeypatch.setattr(backups, "read_backup_state", lambda _: (state, 0))
     if "stored" in situation:
-        local_keys.save_local_key("shop", situation["stored"])
+        local_backup_keys.save_local_key("shop", situation["stored"])
     location = situation.get("location", BUCKET)
     hosts = SimpleNamespace(
         project=SimpleNamespace(service="shop", backup_location=location, backup_schedule=""),

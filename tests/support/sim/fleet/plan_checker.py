@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import pytest
 
-from stead.apply import output as plan_output
+from stead.apply import output
 from stead.apply.executor import Executor
-from stead.plan import steps as plan_steps
+from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.lines import PlanLine
 from supervisor.base.control.messages import Request
@@ -55,7 +55,7 @@ class PlanChecker:
         self._remaining: list[plan_steps.Step] = []
         self._running: plan_steps.Step | None = None
         self._send, self._run_step = options.send_through, Executor.run_step
-        show_plan, show_lines = plan_output.show_plan, plan_output.show_plan_lines
+        show_plan, show_lines = output.show_plan, output.show_plan_lines
 
         def record_plan(plan: FleetPlan, *arguments: Any) -> None:
             self._shown, self._remaining = [], list(plan.steps)
@@ -69,7 +69,7 @@ class PlanChecker:
             self._check_step(executor, step)
 
         monkeypatch.setattr("stead.apply.outline.show_plan", record_plan)
-        monkeypatch.setattr(plan_output, "show_plan_lines", record_lines)
+        monkeypatch.setattr(output, "show_plan_lines", record_lines)
         monkeypatch.setattr(options, "send_through", self._check_request)
         monkeypatch.setattr(Executor, "run_step", run_step)
 

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from hart.toml import dumps
 from stead.hosts import network_rules
-from stead.plan import network as network_plan
-from stead.plan.network import NetworkPlan, choose_first_movers, list_lines, plan_network
+from stead.plan import network_plan
+from stead.plan.network_plan import NetworkPlan, choose_first_movers, list_lines, plan_network
 from stead.project.configuration.project_file import NAME_PATTERN
 from steadlib.errors import FormatError
 from supervisor.features.private_network.rules import NetworkConfig, TunnelStatus

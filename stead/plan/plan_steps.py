@@ -12,7 +12,7 @@ from msgspec import Struct
 from stead.files.completed_fleet import CompletedFleet
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.lines import PlanLine
-from stead.plan.network import NetworkPlan
+from stead.plan.network_plan import NetworkPlan
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.plan import SecretPlan
 from steadlib.errors import SteadError
