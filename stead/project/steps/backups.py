@@ -88,10 +88,8 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
     local_backup_keys.save_local_key(service, key)
     is_generated = not any(keys_by_host.values()) and not offered_keys
     if is_generated:
-        say(
-            f"saved the backup encryption key to {local_backup_keys.get_backup_keys_path(service)}; "
-            "keep a copy in a safe place"
-        )
+        path = local_backup_keys.get_backup_keys_path(service)
+        say(f"saved the backup encryption key to {path}; keep a copy in a safe place")
     map_concurrently(
         [host for host in hosts.configured if keys_by_host[host] != key],
         lambda host: host.call(BackupKey(service=service, key=key)),
