@@ -138,17 +138,17 @@ def add_rounds(plan: GroupPlan, overlaps: Overlaps) -> GroupPlan:
             after=overlaps.servers.get(name, ()),
             is_hurried=name in overlaps.hurried_groups,
         )
-    steps = [_mention_rounds(step, overlaps) for step in plan.steps]
-    return replace(plan, steps=steps, requests=requests, new_configs=new_configs)
+    lines = [_mention_rounds(line, overlaps) for line in plan.lines]
+    return replace(plan, lines=lines, requests=requests, new_configs=new_configs)
 
 
-def _mention_rounds(step: Step, overlaps: Overlaps) -> Step:
-    if step.action != "configure" or step.subject not in overlaps.interim_configs:
-        return step
+def _mention_rounds(line: PlanLine, overlaps: Overlaps) -> PlanLine:
+    if line.action != "configure" or line.subject not in overlaps.interim_configs:
+        return line
     remark = "it accepts both passwords until its clients have switched"
-    if step.subject in overlaps.servers:
+    if line.subject in overlaps.servers:
         remark = "it first uses an interim login, and therefore changes twice"
-    return replace(step, reason=f"{step.reason}; {remark}")
+    return replace(line, reason=f"{line.reason}; {remark}")
 
 
 def _find_edit(
