@@ -163,7 +163,7 @@ def test_a_bad_release_can_interrupt_a_rotation_at_any_time(shop, delay_s):
 
 def test_a_third_password_must_wait_for_the_rotation(shop):
     fleet = shop.fleet
-    run(fleet.hosts[0], "rollout", "freeze", "shop.default", "--reason=test")
+    run(fleet.hosts[0], "rollout", "freeze", "shop.default")
     shop.apply(shop.rotate, "--wait=0")
     fleet.wait(60)
     assert len(shop.logins.list_accepted()) == 2
@@ -181,7 +181,7 @@ def test_a_rollback_returns_to_the_earlier_password(shop, monkeypatch, is_finish
     earlier = list_earlier_secrets(history, history[-2])
 
     monkeypatch.setattr(
-        "stead.fleet.cli.apply.ApplyOptions", partial(ApplyOptions, earlier_secrets=earlier)
+        "stead.fleet.apply.ApplyOptions", partial(ApplyOptions, earlier_secrets=earlier)
     )
 
     assert f"revert secret shop_{shop.kind}" in plan(fleet, shop.write_file())
