@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
@@ -51,6 +51,11 @@ class FeatureHooks:
 
     def check_secret_action(self, host: Host, group: str, name: str, action: SecretAction) -> None:
         """Raise an error if the action would harm a secret that the feature manages."""
+
+    def check_earlier_config(
+        self, host: Host, group: str, present: Mapping[str, Any], earlier: Mapping[str, Any]
+    ) -> None:
+        """Raise an error if a group must not return to an earlier configuration by itself."""
 
     def find_rotation_command(self, host: Host, group: str, name: str) -> str:
         """Return how to replace a secret that the feature keeps equal to other keys, or ""."""

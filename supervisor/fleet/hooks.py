@@ -12,10 +12,11 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
     Rebooter         reboots the host for patches during the file's window
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import Any
 
-from steadlib.errors import InputError
+from steadlib.errors import ConflictError, InputError
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
@@ -30,6 +31,7 @@ from supervisor.fleet.electors import FleetElectors
 from supervisor.fleet.publisher import Publisher
 from supervisor.fleet.rebooter import Rebooter
 from supervisor.fleet.replacements import DeclaredReplacements
+from supervisor.fleet.secrets.earlier_logins import iter_diverging_secrets
 from supervisor.fleet.secrets.facts import find_stored_name
 from supervisor.fleet.secrets.follower import ReaderFollower
 
@@ -53,6 +55,20 @@ class FleetHooks(FeatureHooks):
         yield Publisher()
         yield ReaderFollower(host)
         yield Rebooter(host, converger.memory)
+
+    def check_earlier_config(
+        self, host: Host, group: str, present: Mapping[str, Any], earlier: Mapping[str, Any]
+    ) -> None:
+        try:
+            declaration = read_document(host.records).content.declaration
+        except InputError:
+            return
+        for name in iter_diverging_secrets(declaration, group, present, earlier):
+            raise ConflictError(
+                f"the configuration of {group}",
+                f"would get another login for {name} than the other services have",
+                next="to return all of them together: stead rollback",
+            )
 
     def find_rotation_command(self, host: Host, group: str, name: str) -> str:
         try:

@@ -108,7 +108,8 @@ def _plan_refused_logins(inputs: Inputs, name: str) -> PlanLine:
         plan, needs = inputs.fleet.plans.get(service), inputs.fleet.needs.get(service)
         if plan is None or needs is None or not plan.is_shipped or not needs.has_login_table:
             continue
-        if _get_kind(needs) != POSTGRESQL and not needs.has_second_password:
+        is_postgresql = _get_kind(needs) == POSTGRESQL
+        if not (needs.disables_accounts if is_postgresql else needs.has_second_password):
             advice = f"first run stead apply --rebuild {service}"
     reason = f"requests can fail until all services have the new secret {name}"
     return plan_risk("failed requests", reason, advice)
@@ -159,7 +160,7 @@ class SharedSecret:
     def _find_switchable_user(self, key: SecretKey) -> str:
         """Return the role of PostgreSQL that has this password, if its clients can all leave it."""
         needs, path = self._find_needs(key.group), key.key.split(".")
-        if needs is None or _get_kind(needs) != POSTGRESQL or not needs.separates_accounts:
+        if needs is None or _get_kind(needs) != POSTGRESQL or not needs.disables_accounts:
             return ""
         if len(path) != 3 or (path[0], path[2]) != ("accounts", "password"):
             return ""
@@ -201,10 +202,13 @@ class SharedSecret:
         secret = self._inputs.state.get_group(group).secrets.get(name)
         return name if secret is None else secret.stamp  # A new value has yet to be stored.
 
-    def _must_keep_old_password(self, key: SecretKey, second_key: str) -> bool:
+    def _must_keep_old_password(
+        self, key: SecretKey, second_key: str, *, is_second_login: bool = False
+    ) -> bool:
         """Return whether a server has another password than the file's, which may be in use.
 
-        Raise ConflictError if it also has a second one, which is not the file's either.
+        Raise ConflictError if it also has a second one, which is not the file's either. A second
+        login may be in use even if it has the same password as the first.
         """
         state, group = self._inputs.state, key.group
         wanted = self._identify(group, build_reference(key))
@@ -214,16 +218,16 @@ class SharedSecret:
         is_running = any(map(state.is_reachable, state.get_group(group).members))
         if first in (None, wanted) or not (is_running and is_any_serving):
             return False
-        if second in (None, first, wanted):
+        if second in (None, wanted) or (second == first and not is_second_login):
             return True
         clients = {item.group for item in self._keys} - {group}
         if not any(state.get_group(client).serving for client in clients):
             return False
+        advice = "let stead apply finish the last rotation, with --retry if it has failed"
         raise ConflictError(
             f"secret {self._name}",
             f"cannot get another value while {group} still accepts two; nothing was changed",
-            next="let stead apply finish the last rotation, with --retry if it has failed; or undo "
-            "it with stead rollback",
+            next=advice if second == first else f"{advice}; or undo it with stead rollback",
         )
 
     # --- The rounds
@@ -241,7 +245,7 @@ class SharedSecret:
 
     def _plan_interim_login(self, key: SecretKey, user: str) -> dict[str, list[Settings]]:
         group, table = key.group, f"accounts.{name_interim_login(user)}"
-        if self._must_keep_old_password(key, f"{table}.password"):
+        if self._must_keep_old_password(key, f"{table}.password", is_second_login=True):
             login: Settings = {f"{table}.role": user, f"{table}.password": build_reference(key)}
             old_password = {key.key: self._read_present(group, key.key)}
             clients = {

@@ -60,16 +60,6 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...]
     drift: tuple[str, ...]  # The differences that no step resolves.
 
-    @property
-    def first_steps(self) -> list[PlanLine]:
-        """The steps that give hosts their secrets, which the plan shows before the services."""
-        actions = (*self.new_hosts, *self.unused_values, *self.follow_ups)
-        return [*(action.step for action in actions), *self.returns]
-
-    @property
-    def last_steps(self) -> list[PlanLine]:
-        return [action.step for action in self.removals]
-
     def list_new_values(self) -> list[NewValue]:
         """Return the values that the command must obtain, one for each secret."""
         actions = (*self.unused_values, *self.follow_ups)
@@ -101,6 +91,7 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
     summary = combine(parts)
     closing_groups = _list_closing_groups(inputs, summary.actions)
     admission_obstacles = rotation.check_admissions(inputs, closing_groups)
+    return_obstacles = rotation.check_returns(inputs)
     return SecretPlan(
         inputs=inputs,
         unused_values=tuple(
@@ -116,7 +107,7 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
         ),
         removals=removals.actions,
         returns=tuple(rotation.plan_returns(inputs)),
-        obstacles=(*key_obstacles, *summary.obstacles, *admission_obstacles),
+        obstacles=(*key_obstacles, *summary.obstacles, *admission_obstacles, *return_obstacles),
         risks=former_readers.plan_known_secrets(
             inputs, [action for action in removals.actions if isinstance(action, RemoveHosts)]
         ),

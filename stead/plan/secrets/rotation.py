@@ -80,6 +80,12 @@ def plan_returns(inputs: Inputs) -> Iterator[PlanLine]:
         )
 
 
+def check_returns(inputs: Inputs) -> list[UnavailableError]:
+    """Refuse a return to an earlier value on the same terms as a rotation."""
+    names = filter(inputs.restores_value, inputs.fleet.secrets)
+    return [error for name in names for error in check_reachable(inputs, name)]
+
+
 def check_admissions(inputs: Inputs, groups: Collection[str]) -> tuple[ConflictError, ...]:
     """Refuse to rotate in `groups`, whose rules would pass the new value to former AWS readers."""
     return tuple(
@@ -108,7 +114,7 @@ def check_reachable(inputs: Inputs, name: str) -> tuple[UnavailableError, ...]:
             missed |= unreachable & list_pinned(declaration, key.roles)
     if not missed:
         return ()
-    cause = f"cannot be rotated without {summarize_names(state.name_members(missed))}"
+    cause = f"cannot get another value without {summarize_names(state.name_members(missed))}"
     advice = "start the unreachable hosts, or replace them"
     return (UnavailableError(f"secret {name}", cause, next=advice),)
 

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from hart.config.secret_reference import RING, new_references
 from hart.ident import Ident
-from steadlib.errors import InputError, ServiceError, SteadError, with_next
+from steadlib.errors import ConflictError, InputError, ServiceError, SteadError, with_next
+from supervisor.api.commands.configuration.config_change import check_earlier_config
 from supervisor.base import clock
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
@@ -147,6 +148,10 @@ def plan_for_caller(
 def find_secrets_obstacle(host: Host, plan: GroupPlan, *, privileged: bool) -> str:
     """Return why the old secret references cannot be restored, or "" if they can."""
     current_config, past_config = _read_configs(plan)
+    try:
+        check_earlier_config(host, plan.current.group, past_config)
+    except ConflictError as error:
+        return with_next(error)
     # The open rollout may finish before this group's step starts.
     pending_config = parse_config(plan.current.active_target_text)
     if pending_config is None:

@@ -171,6 +171,35 @@ def test_a_third_password_must_wait_for_the_rotation(shop):
     refuse(fleet, shop.write_file(), ConflictError.exit_code, "--yes", shop.rotate)
 
 
+def test_one_group_cannot_return_to_a_login_that_has_ended(shop):
+    host = shop.fleet.hosts[0]
+    shop.apply(shop.rotate, release=2)
+
+    for command in (
+        ["rollout", "rollback", "shop.default"],
+        ["config", "revert", "shop.default", "1"],
+    ):
+        assert host.stead(*command).returncode == ConflictError.exit_code
+
+    shop.fleet.wait(30)
+    assert shop.logins.list_used() == shop.logins.list_accepted()
+
+
+@pytest.mark.parametrize("shop", ["postgresql"], indirect=True)
+def test_the_interim_login_keeps_its_password_while_clients_use_it(shop):
+    fleet = shop.fleet
+    shop.apply(shop.rotate, "--wait=0")
+
+    def has_one_password_for_two_logins():
+        accepted = shop.logins.list_accepted()
+        return len(accepted) == 2 and len({password for _, password in accepted}) == 1
+
+    fleet.until("round 2 has begun", has_one_password_for_two_logins)
+    run(fleet.hosts[0], "rollout", "freeze", "shop.default")
+
+    refuse(fleet, shop.write_file(), ConflictError.exit_code, "--yes", shop.rotate)
+
+
 @pytest.mark.parametrize("is_finished", [False, True])
 def test_a_rollback_returns_to_the_earlier_password(shop, monkeypatch, is_finished):
     fleet, old, configs = shop.fleet, shop.logins.list_accepted(), shop.read_configs()

@@ -29,6 +29,7 @@ from steadlib.errors import ConflictError
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.commands.configuration.config_change import (
     ConfigEdit,
+    check_earlier_config,
     contains_edit,
     describe_empty_input,
 )
@@ -87,7 +88,7 @@ async def revert(host: Host, request: RevertConfig, say: ProgressCallback) -> Co
     group = resolve_config_group(host, request.group)
     version = request.version
     old_document = host.group_configs.get_document(group, version)
-    old_document.parse_table(group)  # This raises an error if the old version cannot be parsed.
+    check_earlier_config(host, group, old_document.parse_table(group))
     is_recent = old_document in host.group_configs.list_stored(group)[: RING_CONFIG_KEPT - 2]
     reason = f"revert to version {version}"
     if request.operator_reason:

@@ -23,6 +23,8 @@ from hart.config.schema import Schema
 from hart.config.secret_reference import new_references
 from hart.toml import dumps, loads
 from steadlib.errors import ConflictError, DeniedError, FormatError, InputError, NotFoundError
+from supervisor.api.feature_hooks import HOOKS
+from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.text import flatten_table
 from supervisor.model.groups.config import ConfigDocument, parse_document
@@ -265,6 +267,13 @@ def refuse_new_references(
             next="leave secret references unchanged, or ask an administrator",
             status=403,
         )
+
+
+def check_earlier_config(host: Host, group: ServiceGroup, earlier: Mapping[str, Any]) -> None:
+    """Raise an error if a group's return to a stored configuration would harm other groups."""
+    present = read_table_or_empty(host.proposer.latest_config(group), group)
+    for feature in HOOKS:
+        feature.check_earlier_config(host, str(group), present, earlier)
 
 
 def read_table_or_empty(document: ConfigDocument | None, group: ServiceGroup) -> dict[str, Any]:

@@ -6,12 +6,18 @@ resolved in a channel, which is a named set of releases in the depot.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from hart.ident import Ident
 from steadlib.errors import ConflictError, FormatError, NotFoundError, UnavailableError
 from supervisor.api.commands.configuration.config import format_author
-from supervisor.api.commands.configuration.config_change import ConfigEdit, refuse_new_references
+from supervisor.api.commands.configuration.config_change import (
+    ConfigEdit,
+    check_earlier_config,
+    read_table_or_empty,
+    refuse_new_references,
+)
 from supervisor.api.commands.configuration.config_store import store_for_release
 from supervisor.api.commands.deploy_view import redact_reason
 from supervisor.api.host import Host
@@ -84,16 +90,18 @@ def build_config_edit(
 def refuse_new_secret_references(
     host: Host, group: ServiceGroup, config: ConfigId, request: RolloutCommand[RolloutStatus]
 ) -> None:
-    """Raise DeniedError if an unprivileged caller's version adds secret references.
+    """Refuse a stored version whose secrets the caller must not choose, or that others lack.
 
     The version is compared with the configuration that is currently in effect.
     """
-    if config.version and not request.is_privileged:
-        refuse_new_references(
-            group,
-            host.proposer.latest_config(group),
-            host.group_configs.get_document(group, *config),
-        )
+    if not config.version:
+        return
+    if not request.is_privileged:
+        document = host.group_configs.get_document(group, *config)
+        refuse_new_references(group, host.proposer.latest_config(group), document)
+    with suppress(NotFoundError):  # The members may still have a version that the ring has dropped.
+        document = host.group_configs.get_document(group, *config)
+        check_earlier_config(host, group, read_table_or_empty(document, group))
 
 
 async def resolve_release(

@@ -88,7 +88,9 @@ def plan(*arguments, **options):
 
 
 def list_steps(result):
-    return [str(step) for step in (*result.first_steps, *result.last_steps)]
+    actions = (*result.new_hosts, *result.unused_values, *result.follow_ups)
+    lines = [*(action.step for action in actions), *result.returns]
+    return [str(line) for line in (*lines, *(action.step for action in result.removals))]
 
 
 def test_a_new_secret_is_generated_for_the_hosts_of_each_key():
