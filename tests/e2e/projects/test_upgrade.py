@@ -58,6 +58,10 @@ def deploy_and_roll_back(laptop: Laptop, host: str) -> None:
     clone.stead("logs", "--lines=1")
 
 
+def list_backup_ids(laptop: Laptop) -> set[str]:
+    return {row["id"] for row in laptop.json("backup", "--list")}
+
+
 def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann: Laptop, lab: Lab, release: Path
 ) -> None:
@@ -75,8 +79,9 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
         host,
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders (item) VALUES ('tea')",
     )
+    automatic_ids = list_backup_ids(old_laptop)
     old_laptop.stead("backup")
-    (old_backup,) = old_laptop.json("backup", "--list")
+    (old_backup_id,) = list_backup_ids(old_laptop) - automatic_ids
 
     # The laptop is upgraded first.
     ann.folder = old_laptop.folder
@@ -90,7 +95,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
     run_sql(ann, host, "INSERT INTO orders (item) VALUES ('coffee')")
     ann.stead("backup")
-    assert len(ann.json("backup", "--list")) == 2
+    assert list_backup_ids(ann) - automatic_ids > {old_backup_id}
     assert (
         lab.run(host, "cat /hab/projects/.release").stdout == (old_release / "RELEASE").read_text()
     )
@@ -116,7 +121,7 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
 
     ann.stead("backup")
     # The old backup restores the secret, the file and the row.
-    ann.stead("restore", old_backup["id"], "--yes")
+    ann.stead("restore", old_backup_id, "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     assert lab.get(host, DOMAIN) == "one fine"
 
