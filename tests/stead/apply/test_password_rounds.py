@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from stead.apply.outline import ApplyOptions
+from stead.apply.options import ApplyOptions
 from stead.cli.fleet.rollback import list_earlier_secrets
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.fleet.core.document import read_document
@@ -210,7 +210,7 @@ def test_a_rollback_returns_to_the_earlier_password(shop, monkeypatch, is_finish
     earlier = list_earlier_secrets(history, history[-2])
 
     monkeypatch.setattr(
-        "stead.cli.fleet.apply.ApplyOptions", partial(ApplyOptions, earlier_secrets=earlier)
+        "stead.apply.options.ApplyOptions", partial(ApplyOptions, earlier_secrets=earlier)
     )
 
     assert f"revert secret shop_{shop.kind}" in plan(fleet, shop.write_file())
