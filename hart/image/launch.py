@@ -21,7 +21,7 @@ from hart.image.owners import Owner
 from hart.image.settings import RUN_IMAGE, ImageSettings
 from hart.metafiles import port_number
 from steadlib.errors import UsageError
-from steadlib.linux.enter_view import Step
+from steadlib.linux.enter_view import MountStep
 from steadlib.proxy_trust import PROXY_TRUST
 
 LAUNCH_VARIABLE: Final = "STEAD_LAUNCH"
@@ -54,7 +54,7 @@ class Launch(Struct, frozen=True, kw_only=True):
     service_dir: str
     program_path: str  # The search path for runc and pasta.
     owner: Owner
-    hook_steps: list[Step]
+    hook_steps: list[MountStep]
     readable_paths: list[str]
     writable_paths: list[str]
     needs_service_group: bool  # Whether the image must read files that Stead writes for it.

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from hart.runtime.view import try_steps
-from steadlib.linux.enter_view import BIND, Step
+from steadlib.linux.enter_view import BIND, MountStep
 
 MOUNTABLE_DIRECTORIES: Final = set[Path]()  # Directories for which a test mount has succeeded.
 
@@ -25,7 +25,7 @@ class DataMount(Struct, frozen=True):
     source: Path
     mount_point: Path
 
-    def list_steps(self) -> list[Step]:
+    def list_steps(self) -> list[MountStep]:
         return [(BIND, str(self.source), str(self.mount_point))]
 
 

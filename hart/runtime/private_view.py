@@ -27,7 +27,7 @@ from hart.runtime.view import try_steps
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux import enter_view
 from steadlib.linux.account import Account
-from steadlib.linux.enter_view import HIDE, NO_NEW_PRIVILEGES, READ, SCRATCH, SEAL, WRITE, Step
+from steadlib.linux.enter_view import HIDE, NO_NEW_PRIVILEGES, READ, SCRATCH, SEAL, WRITE, MountStep
 from steadlib.linux.procfs import read_boot_id
 
 HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user")
@@ -50,7 +50,7 @@ class PrivateView(Struct, frozen=True, kw_only=True):
     def tmp_directory(self) -> Path:
         return self.service_dir / ".tmp" / read_boot_id()
 
-    def list_steps(self) -> list[Step]:
+    def list_steps(self) -> list[MountStep]:
         if find_view_obstacle():
             return self.data_mount.list_steps() if self.data_mount is not None else []
         # A directory must be mounted before the paths inside it.
@@ -58,7 +58,7 @@ class PrivateView(Struct, frozen=True, kw_only=True):
         restrictions = [] if self.new_privileges else [(NO_NEW_PRIVILEGES, "", "")]
         return [(SEAL, "", ""), *mounts, *restrictions]
 
-    def _iter_mounts(self) -> Iterator[Step]:
+    def _iter_mounts(self) -> Iterator[MountStep]:
         yield from ((HIDE, "", path) for path in _select_existing(*HIDDEN_DIRECTORIES))
         yield from ((SCRATCH, "", path) for path in _select_existing(SHARED_MEMORY_DIRECTORY))
         for path in _select_existing(*TMP_DIRECTORIES):

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from steadlib.linux import enter_view
 from steadlib.linux.account import Account
-from steadlib.linux.enter_view import VARIABLE_PREFIX, Step
+from steadlib.linux.enter_view import VARIABLE_PREFIX, MountStep
 from steadlib.linux.program import ProgramResult, run_program
 
 WRAPPER_SCRIPT: Final = Path(enter_view.__file__)
@@ -21,7 +21,7 @@ WrappedCommand = tuple[list[str], Account, dict[str, str]]
 
 
 class Mounts(Protocol):
-    def list_steps(self) -> list[Step]:
+    def list_steps(self) -> list[MountStep]:
         """Return the steps for enter_view.py, or none if the command needs no namespace."""
 
 
@@ -46,14 +46,14 @@ def wrap_command(
     return _wrap(steps, argv, account, env) if steps else (list(argv), account, dict(env))
 
 
-def try_steps(steps: Sequence[Step]) -> ProgramResult:
+def try_steps(steps: Sequence[MountStep]) -> ProgramResult:
     """Run an empty command with the given steps."""
     command, _, env = _wrap(steps, ["/bin/sh", "-c", ":"], Account(user="", group="", home=""), {})
     return run_program(command, cwd=Path("/"), environ=env, timeout_s=PROBE_TIMEOUT_S)
 
 
 def _wrap(
-    steps: Sequence[Step], argv: Sequence[str], account: Account, env: Mapping[str, str]
+    steps: Sequence[MountStep], argv: Sequence[str], account: Account, env: Mapping[str, str]
 ) -> WrappedCommand:
     """Build the call of the wrapper.
 

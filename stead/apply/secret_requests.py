@@ -100,16 +100,16 @@ class SecretRunner:
         for addition in plan.new_hosts:
             self._leave_consent(addition)
         for store in plan.unused_values:
-            with self._log.running(store.step):
+            with self._log.running(store.line):
                 self._store_value(store)
 
     def grant_access(self) -> None:
         """Do what follows the publication at once, even if the command does not wait."""
         for addition in self._plan.new_hosts:
-            with self._log.running(addition.step):
+            with self._log.running(addition.line):
                 self._finish_addition(addition)
         for action in self._plan.follow_ups:
-            with self._log.running(action.step):
+            with self._log.running(action.line):
                 self._follow_up(action)
 
     def remove_access(self) -> None:
@@ -117,13 +117,13 @@ class SecretRunner:
 
         The confirmed removals are planned again, because hosts have come and gone since.
         """
-        confirmed = {str(action.step) for action in self._plan.removals}
+        confirmed = {str(action.line) for action in self._plan.removals}
         if not confirmed:
             return
         inputs = self._fetch_inputs()
         for action in plan_removals(inputs, list_access(inputs), replaced={}).actions:
-            if str(action.step) in confirmed:
-                with self._log.running(action.step):
+            if str(action.line) in confirmed:
+                with self._log.running(action.line):
                     self._remove(action)
 
     def _fetch_inputs(self) -> Inputs:

@@ -225,17 +225,17 @@ def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
 def _plan_stored_secrets(secrets: SecretPlan) -> Iterator[ShownStep]:
     actions = (*secrets.new_hosts, *secrets.unused_values)
     if actions or secrets.list_new_values():
-        lines = tuple(action.step for action in actions)
+        lines = tuple(action.line for action in actions)
         yield plan_steps.StoreSecrets(lines=lines, secrets=secrets)
 
 
 def _plan_grants(secrets: SecretPlan) -> Iterator[ShownStep]:
-    if lines := tuple(action.step for action in (*secrets.new_hosts, *secrets.follow_ups)):
+    if lines := tuple(action.line for action in (*secrets.new_hosts, *secrets.follow_ups)):
         yield plan_steps.GrantSecretAccess(lines=lines, secrets=secrets)
 
 
 def _plan_access_removals(secrets: SecretPlan) -> Iterator[ShownStep]:
-    if lines := tuple(action.step for action in secrets.removals):
+    if lines := tuple(action.line for action in secrets.removals):
         yield plan_steps.RemoveSecretAccess(lines=lines, secrets=secrets)
 
 

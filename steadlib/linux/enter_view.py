@@ -44,7 +44,7 @@ SIGPIPE, SIGXFSZ, SIG_DFL = 13, 25, 0
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
-Step = tuple[str, str, str]  # A kind, a source and a target.
+MountStep = tuple[str, str, str]  # A kind, a source and a target.
 
 
 def call(purpose: str, function: str, *arguments: object) -> int:
@@ -97,7 +97,7 @@ def create_mount_point(path: str, *, is_directory: bool) -> str:
     return path
 
 
-def apply_steps(steps: list[Step]) -> None:
+def apply_steps(steps: list[MountStep]) -> None:
     # Copy all sources first, because a step may hide them or make them read-only.
     copies = [copy_mounts(source) if kind in (READ, WRITE) else -1 for kind, source, _ in steps]
     covers = []
@@ -127,7 +127,7 @@ def apply_steps(steps: list[Step]) -> None:
         make_read_only(cover, "", AT_EMPTY_PATH)
 
 
-def enter_view(steps: list[Step]) -> None:
+def enter_view(steps: list[MountStep]) -> None:
     directory, umask = os.getcwd(), os.umask(0o022)
     enter_namespace()
     apply_steps(steps)

@@ -1,8 +1,8 @@
-"""Make the moves that are due for the fleet's changes, in the groups that this host belongs to.
+"""Take the actions that are due for the fleet's changes, in this host's groups.
 
-A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A *move*
-is what a step needs next. If an edit updates `db` and then `web`, the hosts of `db` BEGIN its
-rollout, and those of `web` BEGIN theirs once that is done. If `web` fails, `db` gets a RETURN.
+A change applies one edit of the file, with a step for each affected group. If an edit updates `db`
+and then `web`, the hosts of `db` BEGIN its rollout, and those of `web` BEGIN theirs once that is
+done. If `web` fails, `db` gets a RETURN.
 
     BEGIN     Start the step's rollout.
     WATCH     Let the running rollout skip the retired hosts that are unreachable.
@@ -10,9 +10,9 @@ rollout, and those of `web` BEGIN theirs once that is done. If `web` fails, `db`
     CANCEL    Abort the running rollout, because another step has failed.
     RETURN    Start a rollout back to the state from before the edit.
 
-Every host of a group may make its moves, so a change continues without the host that published it.
+Every host of a group may act for it, so a change continues without the host that published it.
 The hosts try in the order of their IDs. If two write at once, the ring keeps one of two rollouts
-with the same ID. A host that cannot make a move publishes the *obstacle* as a fact.
+with the same ID. A host that cannot take an action publishes the *obstacle* as a fact.
 
 A step begins only once all members of its group follow the revision. They then trust its keys, and
 none of them runs a version of Stead that would switch to only a part of the step.
@@ -35,7 +35,7 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout.core.fleet_mark import StepState
-from supervisor.fleet.core.change import ChangeProgress, Move, StepProgress
+from supervisor.fleet.core.change import ChangeProgress, StepAction, StepProgress
 from supervisor.fleet.core.document import pack, read_document
 from supervisor.fleet.core.outcome import PATIENCE_S
 from supervisor.fleet.core.reports import OBSTACLES_FACT
@@ -48,8 +48,8 @@ from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permits import lacks_permit
 
-POLL_S: Final = 0.5  # The interval between checks while one of this host's groups has a move.
-TAKEOVER_S: Final = 3.0  # How long each host has for a move, before the next one tries too.
+POLL_S: Final = 0.5  # The interval between checks while one of this host's groups has an action.
+TAKEOVER_S: Final = 3.0  # How long each host has for an action, before the next one tries too.
 RETRY_S: Final = 5.0  # The delay after an error, such as a package that the depot lacks.
 JOIN_S: Final = 60.0  # How long a rollout waits for new hosts to join the group.
 DONE_KEPT: Final = 16  # The number of successful changes that a host remembers.
@@ -60,10 +60,10 @@ class ChangeDriver(HostPart):
 
     def __init__(self, host: Host, memory: MemoryFile) -> None:
         self._host, self._memory = host, memory
-        # The next three are keyed by the ID of a step and its move.
-        self._due_since: dict[tuple[str, Move], float] = {}
-        self._retry_at: dict[tuple[str, Move], float] = {}
-        self._obstacles: dict[tuple[str, Move], FleetService] = {}
+        # The next three are keyed by the ID of a step and its action.
+        self._due_since: dict[tuple[str, StepAction], float] = {}
+        self._retry_at: dict[tuple[str, StepAction], float] = {}
+        self._obstacles: dict[tuple[str, StepAction], FleetService] = {}
         self._failing_since: dict[str, float] = {}  # By the ID of a step.
 
     def facts(self) -> Mapping[str, bytes]:
@@ -77,7 +77,7 @@ class ChangeDriver(HostPart):
             changes.consume_if_due()
             facts = self.facts()
             if host.sync.is_initial_sync_complete and not host.sync.waiting_reason:
-                await self._make_moves()
+                await self._take_actions()
             if self.facts() != facts:
                 host.ring.publish()
             await changes.wait_until_due(clock.now() + POLL_S if self._due_since else None)
@@ -95,29 +95,29 @@ class ChangeDriver(HostPart):
             return None
         return FleetView(self._host, document)
 
-    async def _make_moves(self) -> None:
-        """Try each due move of this host's groups, once the hosts ahead of it have had time."""
+    async def _take_actions(self) -> None:
+        """Try each due action of this host's groups, once the hosts ahead of it have had time."""
         view = self._read_view()
         due = {}
         for change in view.changes if view is not None else ():
-            moves = self._list_moves(change)
+            actions = self._list_actions(change)
             for progress in change.steps:
-                move = moves.get(progress.step.group)
-                if move is not None and view is not None and self._belongs_to(view, progress):
-                    due[progress.step.id, move] = change, progress
+                action = actions.get(progress.step.group)
+                if action is not None and view is not None and self._belongs_to(view, progress):
+                    due[progress.step.id, action] = change, progress
         self._forget_all_but(set(due))
         for key, (change, progress) in due.items():
-            view = self._read_view()  # An earlier move may have taken a while.
+            view = self._read_view()  # An earlier action may have taken a while.
             if view is None or view.find_step(progress.step.group) != (change, progress):
                 continue  # The step has moved on since.
             turn_at = self._due_since.setdefault(key, clock.now())
             turn_at += TAKEOVER_S * self._count_hosts_ahead(view, progress)
             if clock.now() >= max(turn_at, self._retry_at.get(key, 0.0)):
-                _, move = key
-                await self._try_move(view, change, progress, move)
+                _, action = key
+                await self._try_action(view, change, progress, action)
 
-    def _list_moves(self, change: ChangeProgress) -> dict[str, Move]:
-        """Return the due moves that may need a write.
+    def _list_actions(self, change: ChangeProgress) -> dict[str, StepAction]:
+        """Return the due actions that may need a write.
 
         A change that this host has seen succeed is never undone, whatever a mark says later.
         """
@@ -128,12 +128,12 @@ class ChangeDriver(HostPart):
         if change.has_failed and change_id in memory.done_changes:
             return {}
         return {
-            group: move
-            for group, move in change.list_moves().items()
-            if move is not Move.WATCH or memory.retired_hosts
+            group: action
+            for group, action in change.list_actions().items()
+            if action is not StepAction.WATCH or memory.retired_hosts
         }
 
-    def _forget_all_but(self, keys: set[tuple[str, Move]]) -> None:
+    def _forget_all_but(self, keys: set[tuple[str, StepAction]]) -> None:
         for table in (self._due_since, self._retry_at, self._obstacles):
             for key in table.keys() - keys:
                 del table[key]
@@ -149,14 +149,14 @@ class ChangeDriver(HostPart):
     def _count_hosts_ahead(self, view: FleetView, progress: StepProgress) -> int:
         return sorted(view.list_group_hosts(progress.step.group)).index(self._host.sys.member_id)
 
-    async def _try_move(
-        self, view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+    async def _try_action(
+        self, view: FleetView, change: ChangeProgress, progress: StepProgress, action: StepAction
     ) -> None:
-        key = progress.step.id, move
-        obstacle = self._find_obstacle(view, progress, move)
+        key = progress.step.id, action
+        obstacle = self._find_obstacle(view, progress, action)
         if obstacle is None:
             try:
-                await self._make_move(view, change, progress, move)
+                await self._take_action(view, change, progress, action)
             except DeniedError:  # A locked ring no longer accepts the step's advance signature.
                 reason = "has changed since the operator signed this step, or the signer has left"
                 hint = "revert the edit" if change.has_failed else "apply the file again"
@@ -173,23 +173,23 @@ class ChangeDriver(HostPart):
             self._obstacles[key] = obstacle
 
     def _find_obstacle(
-        self, view: FleetView, progress: StepProgress, move: Move
+        self, view: FleetView, progress: StepProgress, action: StepAction
     ) -> FleetService | None:
-        """Return why a move must wait, or None. Only a *blocked* one needs an operator."""
+        """Return why an action must wait, or None. Only a *blocked* one needs an operator."""
         host, group = self._host, ServiceGroup.parse(progress.step.group)
         rollout = host.rollouts.get_rollout(group)
         if rollout and rollout.mark and rollout.mark.is_newer_than(view.document.revision):
             return build_pending("waiting for a newer revision of the fleet")
-        if move is Move.WATCH:
+        if action is StepAction.WATCH:
             return self._find_starting_successors(view, progress)
-        if move not in (Move.BEGIN, Move.RETURN):
+        if action not in (StepAction.BEGIN, StepAction.RETURN):
             return None
         # This host ignores a stored rollout that is older than the state that it runs.
         if reason := host.rollouts.describe_outdated(group):
             return build_blocked(reason, f"stead rollout status {group}")
         if host.rollouts.must_queue_requests(group):
             return build_pending("waiting for an earlier rollout to roll back")
-        if move is Move.RETURN:
+        if action is StepAction.RETURN:
             return None
         if view.is_overtaken(progress.step):
             return build_blocked("was configured by hand after the apply", "apply the file again")
@@ -236,28 +236,28 @@ class ChangeDriver(HostPart):
             and member.services[group.service].state is Convergence.PENDING
             and not member.services[group.service].is_blocked
         ]
-        waited_s = clock.now() - self._due_since[progress.step.id, Move.BEGIN]
+        waited_s = clock.now() - self._due_since[progress.step.id, StepAction.BEGIN]
         if members and joining and waited_s < JOIN_S and not progress.step.is_addition:
             return build_pending(f"waiting for {summarize_names(joining)} to join the group")
         return None
 
-    async def _make_move(
-        self, view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+    async def _take_action(
+        self, view: FleetView, change: ChangeProgress, progress: StepProgress, action: StepAction
     ) -> None:
         rollouts = StepRollouts(view, change.change, progress.step)
-        match move:
-            case Move.BEGIN:
+        match action:
+            case StepAction.BEGIN:
                 await rollouts.begin()
-            case Move.WATCH:
+            case StepAction.WATCH:
                 await rollouts.skip_lost(self._memory.current.retired_hosts)
-            case Move.CONFIRM:
+            case StepAction.CONFIRM:
                 await self._confirm(view, change, progress, rollouts)
-            case Move.CANCEL:
+            case StepAction.CANCEL:
                 await rollouts.cancel(change.describe_failure())
-            case Move.RETURN:
+            case StepAction.RETURN:
                 await rollouts.undo(change.describe_failure(), progress)
             case _:
-                assert_never(move)
+                assert_never(action)
 
     async def _confirm(
         self,
@@ -281,7 +281,7 @@ class ChangeDriver(HostPart):
             return
         # Hosts that are still starting, or forming a cluster, have until the group's deadline.
         service = view.declaration.find_service(step.group)
-        waited_s = now - self._due_since[step.id, Move.CONFIRM]
+        waited_s = now - self._due_since[step.id, StepAction.CONFIRM]
         is_overdue = service is not None and waited_s >= service.parse().policy.deadline_s
         if is_overdue and (reason := verdict.reason or self._describe_crashes(step.group)):
             await rollouts.record(StepState.FAILED, reason)

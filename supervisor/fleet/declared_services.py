@@ -8,7 +8,7 @@ A service is *managed* if this host has loaded or adopted it for the fleet's dec
 was loaded or changed by hand keeps its own spec, and follows only the release and configuration.
 
 - A switch is saved before any part of it is made, and is completed before the next start.
-- A service whose `group` has changed is moved by a rollout of its new group.
+- A service whose `group` has changed enters the new group by a rollout of that group.
 - A host that is losing a service keeps it as it is, because it gets none of the group's new
   secrets. If the change fails, the host follows the group's rollouts again.
 
@@ -216,22 +216,22 @@ class DeclaredServices(DeclaredSpecs):
                 raise NotYetError(subject, f"is waiting for the configuration of {group}")
 
     def find_destination(self, service: Service) -> ServiceGroup | None:
-        """Return the group into which a service must move, once that group's rollout has begun."""
+        """Return the group that a service must enter, once that group's rollout has begun."""
         declared = self._read_document().content.declaration.services.get(service.name)
         group = declared.parse().service_group if declared is not None else None
         if group is None or group == service.spec.service_group or not self._find_managed(service):
             return None
         states = self._read_states()
-        is_move = str(group) in self._read_document().content.moves
-        return group if is_move and not states.is_awaiting_move(group) else None
+        enters_group = str(group) in self._read_document().content.former_groups
+        return group if enters_group and not states.is_still_in_former_group(group) else None
 
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
-        """Return the members of the former group of a service that is moving into this one."""
+        """Return the members of the former group of a service that is entering this one."""
         content = self._read_document().content
-        move = content.moves.get(str(group))
-        if move is None or content.declaration.find_service(str(group)) is None:
+        former = content.former_groups.get(str(group))
+        if former is None or content.declaration.find_service(str(group)) is None:
             return []
-        members = self._host.census.members(parse_spec(move.former_spec).service_group)
+        members = self._host.census.members(parse_spec(former.former_spec).service_group)
         return [member for member in members if self._is_managed_on(member)]
 
     def list_leaving(self, group: ServiceGroup) -> frozenset[str]:

@@ -14,9 +14,9 @@ entry is a *finding*, such as `web.default: waiting for other groups to change`,
 There are findings about hosts, electorates (the hosts that elect a group's leader), concurrent
 applies, and these:
 
-- A *change* applies one edit of the file, with a *step*, a rollout, for each affected group. A
-  *move* is what the group's hosts must do next for a step. If a step fails, the groups return to
-  their earlier states, and the change *holds* them and its removals until the file changes.
+- A *change* applies one edit of the file, with a step for each affected group. If a step fails,
+  the groups return to their earlier states, and the change holds them and its removals until the
+  file changes.
 - A group without an unfinished step may have been rolled back, or changed by hand.
 """
 
@@ -34,7 +34,7 @@ from supervisor.cluster.rollout.core.status import UNREACHABLE_BLOCKS_S
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, RolloutStep
 from supervisor.fleet import electors
 from supervisor.fleet.core import outcome, reports
-from supervisor.fleet.core.change import ChangeProgress, GroupStep, Move, StepProgress
+from supervisor.fleet.core.change import ChangeProgress, GroupStep, StepAction, StepProgress
 from supervisor.fleet.core.comparison import Standing
 from supervisor.fleet.core.outcome import Finding, Kind
 from supervisor.fleet.core.starts import Start, judge_start
@@ -79,7 +79,7 @@ def _list_queued_services(view: FleetView) -> set[str]:
         for change in view.changes
         if not change.has_failed
         for progress in change.steps
-        if progress.state is StepState.WAITING and progress.step.group not in change.list_moves()
+        if progress.state is StepState.WAITING and progress.step.group not in change.list_actions()
     }
 
 
@@ -172,14 +172,14 @@ def _describe_failed_step(progress: StepProgress, culprit: str) -> str:
 
 def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:
     """Yield the findings for the steps of a change that are not finished, or not undone yet."""
-    moves, is_holding = change.list_moves(), view.is_holding(change)
+    actions, is_holding = change.list_actions(), view.is_holding(change)
     for progress in change.steps:
         group = progress.step.group
         if progress.state is StepState.STAYS:  # Its return has failed.
             text = f"keeps its new state, because it cannot go back: {progress.reason}"
             yield Finding(Kind.UNDONE if is_holding else Kind.NOTICE, text, group, RETRY_HINT)
         elif change.has_failed and progress.is_unsettled:  # It is returning, or has yet to.
-            obstacle = _find_obstacle(view, progress.step) if group in moves else None
+            obstacle = _find_obstacle(view, progress.step) if group in actions else None
             text = _describe_return(view, progress)
             yield obstacle or Finding(Kind.UNDOING, text, group, _hint(group))
         elif change.is_withdrawn(progress):
@@ -188,8 +188,8 @@ def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding
                 yield Finding(Kind.UNDOING, "is being withdrawn", group, _hint(group))
         elif progress.is_passed:  # It is done, or has no hosts to wait for.
             continue
-        elif group in moves:
-            yield from _examine_move(view, change, progress, moves[group])
+        elif group in actions:
+            yield from _examine_action(view, change, progress, actions[group])
         elif progress.state is StepState.WAITING and not change.has_failed:
             yield Finding(Kind.QUEUED, "waiting for other groups to change", group)
     if is_holding and not change.is_returning:
@@ -213,17 +213,17 @@ def _describe_return(view: FleetView, progress: StepProgress) -> str:
     return f"rolling back: {get_situation(view.host, rollout).reason}"
 
 
-def _examine_move(
-    view: FleetView, change: ChangeProgress, progress: StepProgress, move: Move
+def _examine_action(
+    view: FleetView, change: ChangeProgress, progress: StepProgress, action: StepAction
 ) -> Iterator[Finding]:
     """Yield the finding for a step that is due.
 
-    The move is to BEGIN its rollout, to WATCH the running one, or to CONFIRM the start of a group
+    The action is to BEGIN its rollout, to WATCH the running one, or to CONFIRM the start of a group
     that no rollout checks.
     """
     group = progress.step.group
     rollout = view.host.rollouts.get_rollout(ServiceGroup.parse(group))
-    if move is Move.WATCH and rollout is not None:
+    if action is StepAction.WATCH and rollout is not None:
         yield _find_obstacle(view, progress.step) or _examine_rollout(view, rollout)
         return
     if (obstacle := _find_obstacle(view, progress.step)) is not None:
@@ -234,16 +234,16 @@ def _examine_move(
     # A failed start causes a rollback only if there is something to undo or to hold back.
     has_other_parts = len(change.steps) > 1 or bool(change.change.retained_services)
     may_undo = (has_other_parts or progress.step.may_return) and not change.has_failed
-    if move is Move.CONFIRM and verdict.start is Start.FAILING and may_undo:
+    if action is StepAction.CONFIRM and verdict.start is Start.FAILING and may_undo:
         yield Finding(Kind.UNDOING, verdict.reason, group, _hint(group))
     elif not statuses:
         yield Finding(Kind.QUEUED, "waiting for its hosts", group, "stead ring members")
-    elif move is Move.BEGIN or verdict.start is Start.SUCCEEDED:
+    elif action is StepAction.BEGIN or verdict.start is Start.SUCCEEDED:
         yield Finding(Kind.PENDING, "starting", group, _hint(group))
 
 
 def _find_obstacle(view: FleetView, step: GroupStep) -> Finding | None:
-    """Return why the group's hosts cannot make the move that is due, if one of them says so."""
+    """Return why the group's hosts cannot take the action that is due, if one of them says so."""
     for member_id in sorted(view.list_group_hosts(step.group)):
         obstacles = reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
         if (obstacle := obstacles.get(step.id)) is not None:

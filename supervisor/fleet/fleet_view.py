@@ -105,7 +105,7 @@ class FleetView:
     def list_members(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members that a rollout of a group would update.
 
-        That includes those moving in from another group, but not those about to unload the service.
+        That includes those that come from another group, but not those about to unload the service.
         """
         return self.host.rollouts.declared.list_participants(group, self.host.census)
 
@@ -249,7 +249,7 @@ class FleetView:
             rollout.id == step.id
             or (rollout.target == rollout.base and version == step.config.version)
         )
-        # A step `is_ahead` if an unfinished earlier change had already moved the group.
+        # A step `is_ahead` if an unfinished earlier change had already changed the group.
         if progress.state is StepState.FAILED and not (is_own_rollout or step.is_ahead):
             has_left_base = False  # An operator has changed the group since the failure.
         changes_version = step.config.version != step.base_config.version
@@ -321,7 +321,7 @@ class FleetView:
             self._summarize(progress)
             for progress in self.changes
             if not progress.is_done
-            and (not progress.has_failed or self.is_holding(progress) or progress.list_moves())
+            and (not progress.has_failed or self.is_holding(progress) or progress.list_actions())
         ]
 
     def _summarize(self, progress: ChangeProgress) -> OpenChange:

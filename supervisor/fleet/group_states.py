@@ -4,13 +4,13 @@ A *state* is a release and a version of the configuration. During a rollout from
 *good* state is still A, with which a new member starts, and its *current* state is B. Once the
 rollout has ended, both are B, or both are A after a rollback.
 
-A service *moves* if the file changes its `group`, as from `web.blue` to `web.green`. Until the
-rollout that moves it begins, `web.green` has the state OUTSIDE. That stands for the state of
+The file may change a service's `group`, as from `web.blue` to `web.green`. Until the new group's
+rollout begins, `web.green` has the state OUTSIDE. That stands for the state of
 `web.blue`.
 
 The spec of a state is the first of these that exists:
 
-1. If the service has yet to move into the group, its former spec.
+1. If the service has yet to enter the group, its former spec.
 2. The spec that the version includes or names.
 3. The group's *base spec*, which it had before its first version with a spec.
 4. The spec in the declaration.
@@ -88,9 +88,9 @@ class GroupStates:
 
     def find_spec(self, group: ServiceGroup, state: RolloutTarget) -> str | None:
         """Return the spec of a state, or None if this host does not know it."""
-        move = self._content.moves.get(str(group))
-        if move is not None and state.config == NO_REVISION:
-            return move.former_spec
+        former = self._content.former_groups.get(str(group))
+        if former is not None and state.config == NO_REVISION:
+            return former.former_spec
         if (config := self.find_config(group, state)) is None:
             return None
         if config.spec or not config.spec_hash:
@@ -123,24 +123,24 @@ class GroupStates:
             return True
         return self._content.approves_spec(str(group), spec)
 
-    def is_awaiting_move(self, group: ServiceGroup) -> bool:
-        """Return whether the rollout that moves a service into a group has yet to begin."""
-        if (move := self._content.moves.get(str(group))) is None:
+    def is_still_in_former_group(self, group: ServiceGroup) -> bool:
+        """Return whether the rollout that takes a service into a group has yet to begin."""
+        if (former := self._content.former_groups.get(str(group))) is None:
             return False
         rollout = self._host.rollouts.get_rollout(group)
-        return rollout is None or rollout.mark is None or rollout.mark.revision < move.revision
+        return rollout is None or rollout.mark is None or rollout.mark.revision < former.revision
 
     # --- Services
 
     def get_good_state(self, group: ServiceGroup) -> RolloutTarget:
         """Return the state in which a new member of a group starts."""
-        if self.is_awaiting_move(group):
+        if self.is_still_in_former_group(group):
             return OUTSIDE
         return self._host.rollouts.get_desired_state(group)
 
     def get_current_state(self, group: ServiceGroup) -> RolloutTarget:
         """Return the state that a group has or is being rolled out to."""
-        if self.is_awaiting_move(group):
+        if self.is_still_in_former_group(group):
             return OUTSIDE
         return self._host.rollouts.get_active_target(group) or self.get_good_state(group)
 
@@ -164,7 +164,7 @@ class GroupStates:
         former_group = parse_spec(spec).service_group
         if former_group == group:
             return ServiceState(group, state, spec)
-        # The service has yet to move, so it has the configuration of its former group.
+        # The service still has the configuration of its former group.
         former = self._host.rollouts.get_desired_state(former_group)
         state = RolloutTarget(state.release or former.release, former.config, former.config_hash)
         return ServiceState(former_group, state, spec)
@@ -210,7 +210,7 @@ class GroupStates:
     def read_history(self, group: ServiceGroup) -> list[GroupState]:
         """Return the good states that a group has had, oldest first, and then its current one.
 
-        `group` may be the one that a declared service is about to move into.
+        `group` may be the one that a declared service is about to enter.
         """
         current_spec = self.find_current_spec(group.service)
         present = parse_spec(current_spec).service_group if current_spec is not None else group

@@ -79,7 +79,7 @@ def sign(
 ) -> tuple[Approval, ...]:
     """Return the permits for a declaration, which are the earlier ones if those still fit.
 
-    `former_groups` has the group in which each moving service still runs, by its declared group.
+    `former_groups` has the group in which a service still runs, if the file has changed its group.
     """
     if (signer := host.ring.prover.find_signer(FLEET_KEY)) is None:
         raise host.ring.prover.build_denial(FLEET_KEY)

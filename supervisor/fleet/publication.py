@@ -9,7 +9,7 @@ specs are in no version, so the revision records them, as a group may still run 
 
 - The *base spec*, from before the group's first version with a spec. If `web` was loaded by hand
   and adopted, its spec may be only in the declaration, which the next edit overwrites.
-- The former spec of a service that *moves*, as from `web.blue` to `web.green`.
+- The former spec of a service that changes its group, as from `web.blue` to `web.green`.
 
 A step's *base* is the state to which its group returns if the change fails. A group's *good* state
 is the result of its last finished rollout, and its *scope* is the set of configuration keys that
@@ -36,7 +36,7 @@ from supervisor.fleet.core.document import (
     UNVERSIONED_FORMAT,
     Content,
     Document,
-    GroupMove,
+    FormerGroup,
     revise,
 )
 from supervisor.fleet.core.first_format import has_same_first_fields
@@ -114,18 +114,18 @@ class Publication:
                 configs=rounds[name],
                 release=releases[name],
                 # A step without hosts gets a change of its own, because it may begin much later.
-                has_hosts=preparation.is_move or next_view.has_hosts(name),
+                has_hosts=preparation.enters_group or next_view.has_hosts(name),
             )
             for name, preparation in preparations.items()
         ]
         changes = self._build_changes(content, revision, list(map(self._sign, drafts)))
-        moves = self._list_moves(revision, preparations)
+        former_groups = self._list_former_groups(revision, preparations)
         return replace(
             content,
             earlier=tuple(view.list_history()[1 - HISTORY_KEPT :]),
             changes=changes,
-            moves=moves,
-            base_specs=self._list_base_specs(changes, moves, drafts),
+            former_groups=former_groups,
+            base_specs=self._list_base_specs(changes, former_groups, drafts),
             spec_hashes={
                 name: self._list_spec_hashes(name)
                 for name, wanted in self._groups.items()
@@ -202,21 +202,21 @@ class Publication:
             binds.setdefault(name, set()).update(request.after)
         return {name: frozenset(groups) for name, groups in binds.items()}
 
-    def _list_moves(
+    def _list_former_groups(
         self, revision: int, preparations: Mapping[str, StepPreparation]
-    ) -> dict[str, GroupMove]:
-        """Return the earlier moves whose group is still declared, and those of this edit."""
+    ) -> dict[str, FormerGroup]:
+        """Return the entries whose new group is still declared, and those of this edit."""
         declaration = self._request.declaration
-        moves = {
-            name: move
-            for name, move in self._view.content.moves.items()
+        former_groups = {
+            name: former
+            for name, former in self._view.content.former_groups.items()
             if declaration.find_service(name) is not None
         }
         for name, preparation in preparations.items():
             former_spec = self._view.read_record(name).current_spec
-            if preparation.is_move and former_spec is not None:
-                moves[name] = GroupMove(former_spec, revision)
-        return dict(sorted(moves.items()))
+            if preparation.enters_group and former_spec is not None:
+                former_groups[name] = FormerGroup(former_spec, revision)
+        return dict(sorted(former_groups.items()))
 
     def _list_spec_hashes(self, name: str) -> tuple[str, ...]:
         """Return the specs to which a group may return: the last declared one, and its bases.
@@ -236,7 +236,10 @@ class Publication:
         return tuple(sorted(set(map(hash_text, approved))))
 
     def _list_base_specs(
-        self, changes: Sequence[Change], moves: Mapping[str, GroupMove], drafts: Sequence[StepDraft]
+        self,
+        changes: Sequence[Change],
+        former_groups: Mapping[str, FormerGroup],
+        drafts: Sequence[StepDraft],
     ) -> dict[str, str]:
         """Return the base spec of each group whose declared spec may no longer be the one it runs.
 
@@ -245,7 +248,9 @@ class Publication:
         """
         view, states = self._view, self._view.states
         specs = dict(view.content.base_specs)
-        groups = {str(parse_spec(move.former_spec).service_group) for move in moves.values()}
+        groups = {
+            str(parse_spec(former.former_spec).service_group) for former in former_groups.values()
+        }
         groups.update(
             draft.step.group
             for draft in drafts

@@ -38,7 +38,7 @@ from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
 from supervisor.fleet import permits
 from supervisor.fleet.converger import Converger
-from supervisor.fleet.core.change import Move
+from supervisor.fleet.core.change import StepAction
 from supervisor.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.fleet.core.document import FORMAT, Content, encode_document, revise
 from supervisor.fleet.core.releases import GroupState, list_candidates
@@ -171,7 +171,7 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
 
 
 def sign_permits(view: FleetView, declaration: Declaration) -> tuple[Approval, ...]:
-    """Sign the permits. A new host of a moving service first joins the group that it is leaving."""
+    """Sign the permits. If a service changes its group, a new host first joins the former one."""
     former_groups = {}
     for name, service in declaration.services.items():
         group, good = service.parse().service_group, view.states.find_good_service(name)
@@ -187,11 +187,11 @@ async def begin_steps_without_hosts(host: Host) -> None:
     """
     view = read_view(host)
     for change in view.changes:
-        moves = change.list_moves()
+        actions = change.list_actions()
         for step in change.change.steps:
             has_members = bool(view.list_members(ServiceGroup.parse(step.group)))
             is_unattended = not has_members and not view.list_group_hosts(step.group)
-            if moves.get(step.group) is Move.BEGIN and is_unattended:
+            if actions.get(step.group) is StepAction.BEGIN and is_unattended:
                 with suppress(SteadError):
                     await StepRollouts(view, change.change, step).begin()
 

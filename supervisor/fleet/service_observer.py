@@ -40,7 +40,7 @@ from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.fleet import replacements
 from supervisor.fleet.core import ownership
-from supervisor.fleet.core.change import Move
+from supervisor.fleet.core.change import StepAction
 from supervisor.fleet.core.comparison import is_same_spec
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.ownership import Managed
@@ -201,7 +201,7 @@ def _has_unfinished_step(view: FleetView, group: ServiceGroup) -> bool:
 def _has_turn(view: FleetView, group: ServiceGroup) -> bool:
     """Return whether a group's step may begin now."""
     change, _ = view.find_step(str(group)) or (None, None)
-    return change is not None and change.list_moves().get(str(group)) is Move.BEGIN
+    return change is not None and change.list_actions().get(str(group)) is StepAction.BEGIN
 
 
 def _has_missed_rollout(view: FleetView, spec: ServiceSpec) -> bool:
@@ -230,13 +230,13 @@ def _has_missed_rollout(view: FleetView, spec: ServiceSpec) -> bool:
 def _is_stray(view: FleetView, spec: ServiceSpec) -> bool:
     """Return whether a service is in a group from which no step will take it.
 
-    If the file has changed a service's `group`, `moves` has its former one, which does not count.
+    If the file has changed a service's `group`, its former one does not count.
     """
     if (declared := view.declaration.services.get(spec.name)) is None:
         return False
     group = declared.parse().service_group
-    move = view.content.moves.get(str(group))
-    former_group = parse_spec(move.former_spec).service_group if move is not None else None
+    former = view.content.former_groups.get(str(group))
+    former_group = parse_spec(former.former_spec).service_group if former is not None else None
     is_settled = not _has_unfinished_step(view, group)
     return is_settled and spec.service_group not in (group, former_group)
 

@@ -9,7 +9,7 @@ done. B's step is then *ahead*: it starts from A, but returns to X if it fails.
 
 The target's configuration and spec are stored as a version that only a rollout can select. Storing
 it therefore changes nothing that runs, even if the revision is never published. Version 0,
-NO_REVISION, means that the group has no stored configuration. If the service *moves* here from
+NO_REVISION, means that the group has no stored configuration. If the service comes here from
 another group, because the file has changed its `group`, version 0 means its state in that group.
 
 The step's *direction* says whether it adds, updates, reverts or stops the service. The order of the
@@ -87,7 +87,7 @@ class StepPreparation:
     # --- The target
 
     @property
-    def is_move(self) -> bool:
+    def enters_group(self) -> bool:
         """Whether the service enters the group from another one."""
         return self._current_spec is not None and self._current_spec.service_group != self._group
 
@@ -133,7 +133,7 @@ class StepPreparation:
 
     def _find_equal_version(self) -> ConfigDocument | None:
         """Find a version that the group has, or that an earlier attempt has stored."""
-        if self._record.has_outdated_hosts or self.is_move:
+        if self._record.has_outdated_hosts or self.enters_group:
             return None  # Some hosts have another spec, and only a new version makes them switch.
         states, group = self._view.states, self._group
         known = [
@@ -152,7 +152,7 @@ class StepPreparation:
             return False
         if wanted.spec is None:
             return True
-        if not document.version and wanted.name in self._view.content.moves:
+        if not document.version and wanted.name in self._view.content.former_groups:
             return False  # This stands for the service's former group.
         spec = document.spec or self._view.states.find_base_spec(self._group)
         return spec is not None and is_same_spec(spec, wanted.spec)
@@ -178,7 +178,7 @@ class StepPreparation:
             base_config=self._find_good_config(),
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
-            is_move=self.is_move or (self._inherits_base() and self._was_move()),
+            enters_group=self.enters_group or (self._inherits_base() and self._entered_group()),
             is_hurried=self._wanted.is_hurried and keeps_release and self._keeps_spec(),
             newest_version=self._host.group_configs.current_version(self._group),
             may_return=not is_addition and self._is_working(),
@@ -217,8 +217,8 @@ class StepPreparation:
     def _keeps_spec(self) -> bool:
         return is_same_spec(self._record.current_spec, self._wanted.spec)
 
-    def _was_move(self) -> bool:
-        return self._earlier is not None and self._earlier.step.is_move
+    def _entered_group(self) -> bool:
+        return self._earlier is not None and self._earlier.step.enters_group
 
     def _is_addition(self) -> bool:
         """Return whether the step starts a group that did not run, which is never undone."""
@@ -231,7 +231,9 @@ class StepPreparation:
             return True
         if current is None:
             return is_new_service(self._view, wanted)
-        return parse_spec(wanted.spec).should_run and not current.should_run and not self.is_move
+        return (
+            parse_spec(wanted.spec).should_run and not current.should_run and not self.enters_group
+        )
 
     def _is_working(self) -> bool:
         """Return whether the group's present state is worth returning to."""
@@ -245,8 +247,8 @@ class StepPreparation:
         """Return the version of the configuration to which the group would return."""
         states = self._view.states
         state = states.get_good_state(self._group)
-        if self.is_move or (
-            state.config == NO_REVISION and self._wanted.name in self._view.content.moves
+        if self.enters_group or (
+            state.config == NO_REVISION and self._wanted.name in self._view.content.former_groups
         ):
             return ConfigId(NO_REVISION)
         document = states.find_config(self._group, state)
@@ -263,7 +265,7 @@ class StepPreparation:
         was_running = self._current_spec is not None and self._current_spec.should_run
         if wanted.spec is not None and was_running and not parse_spec(wanted.spec).should_run:
             return Direction.STOP
-        if self.is_move:
+        if self.enters_group:
             return Direction.UPDATE  # Its clients can only follow it, also in a revert.
         state = GroupState(
             release=Ident.parse(release) if release is not None else None,

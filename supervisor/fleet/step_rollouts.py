@@ -271,9 +271,9 @@ class StepRollouts:
 
     def _read_config_id(self, state: RolloutTarget) -> ConfigId:
         """Return the ID of a state's configuration. Raise NotFoundError if this host lacks it."""
-        # Version 0 means no configuration. For a service that the file moves here from another
+        # Version 0 means no configuration. For a service that has come here from another
         # group, it stands for the state in that group, which cannot be looked up under this one.
-        if state.config == 0 and self._step.group in self._view.content.moves:
+        if state.config == 0 and self._step.group in self._view.content.former_groups:
             return ConfigId(0)
         if (config := self._view.states.find_config(self._group, state)) is None:
             subject = f"configuration {state.config} of {self._group}"

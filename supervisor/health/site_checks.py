@@ -39,7 +39,7 @@ REVISIT_S: Final = 60.0  # A site that works gets one background request in this
 APPLY_AGAIN: Final = "apply the file again"
 
 
-class Site(Struct, frozen=True, kw_only=True):
+class SiteDomain(Struct, frozen=True, kw_only=True):
     """One domain of a declared service. It may also come from the service's configuration."""
 
     service: str
@@ -74,7 +74,7 @@ class SiteChecks:
         if not tables:
             return [Finding(Kind.FAILED, f"{domain} is not routed to it", "", APPLY_AGAIN)]
         service, paths = group.partition(".")[0], tables[0].paths
-        site = Site(
+        site = SiteDomain(
             service=service,
             group=group,
             domain=domain,
@@ -93,7 +93,9 @@ class SiteChecks:
         self._successes.record(key)
         return findings
 
-    def _check_certificate(self, site: Site, certificate: CertificateRow | None) -> list[Finding]:
+    def _check_certificate(
+        self, site: SiteDomain, certificate: CertificateRow | None
+    ) -> list[Finding]:
         """Report a missing or expired certificate. A failing renewal is an incident of its own."""
         if certificate is not None and self._has_expired(certificate):
             text = f"the certificate for {site.domain} has expired: {certificate.state}"
@@ -131,7 +133,7 @@ class SiteChecks:
         return []
 
     async def _visit(
-        self, site: Site, proxy: Service, certificate: CertificateRow | None
+        self, site: SiteDomain, proxy: Service, certificate: CertificateRow | None
     ) -> Finding | None:
         """Request a site through this host's proxy, and return the first failure."""
         config: Mapping[str, Any] = proxy.run.cfg or {}
@@ -153,7 +155,7 @@ class SiteChecks:
             return Finding(Kind.FAILED, f"{address} {error}", "", advice)
         return None
 
-    def _advise_on_page(self, site: Site, status: int) -> str:
+    def _advise_on_page(self, site: SiteDomain, status: int) -> str:
         advice = (
             f"stead logs {site.service}; or, if this response is intended, set "
             f"check-home-page = false in [service.{site.service}]"
@@ -165,7 +167,7 @@ class SiteChecks:
         return suggest_separator(service.run.cfg or {}, site.settings.domains, how) + advice
 
 
-async def _is_served(site: Site, certificate: CertificateRow, port: int) -> bool:
+async def _is_served(site: SiteDomain, certificate: CertificateRow, port: int) -> bool:
     """Return whether the proxy presents a certificate. One that this host cannot read is not."""
     read = partial(site_probe.read_served_fingerprint, site.domain, PROBE_TIMEOUT_S, port)
     return await asyncio.to_thread(read) == certificate.fingerprint

@@ -59,7 +59,7 @@ def choose_version(v2_controllers: Collection[str] | None, v1_controllers: Colle
 
 
 @dataclass(slots=True)
-class Site:
+class CgroupParent:
     """The location in which the holder creates cgroups.
 
     `controllers_by_directory` maps the parent directory in each hierarchy to the controllers
@@ -192,10 +192,10 @@ def get_parent_name(state_dir: str) -> str:
     return f"{PARENT_PREFIX}{dir_stat.st_dev:x}-{dir_stat.st_ino:x}"
 
 
-def find_site(state_dir: str) -> Site:
+def find_cgroup_parent(state_dir: str) -> CgroupParent:
     """Find where this process may create cgroups, and create the parent cgroup there.
 
-    This function never raises. If cgroups are unavailable, `Site.unavailable_reason` says why.
+    This function never raises. If cgroups are unavailable, `unavailable_reason` says why.
     """
     name = get_parent_name(state_dir)
     v2_directory, v1_directories = find_own_cgroups(
@@ -212,7 +212,7 @@ def find_site(state_dir: str) -> Site:
     return chosen
 
 
-def _open_v1(directories: Mapping[str, str], name: str) -> Site:
+def _open_v1(directories: Mapping[str, str], name: str) -> CgroupParent:
     """Create the parent cgroup in each v1 hierarchy. Several controllers can share a hierarchy."""
     reason = "no cgroup file system is mounted"
     bases: dict[str, tuple[str, ...]] = {}
@@ -222,15 +222,15 @@ def _open_v1(directories: Mapping[str, str], name: str) -> Site:
             reason = error
         else:
             bases[parent] = (*bases.get(parent, ()), controller)
-    return Site(1, bases, "") if bases else Site(0, {}, reason)
+    return CgroupParent(1, bases, "") if bases else CgroupParent(0, {}, reason)
 
 
-def _open_v2(directory: str, name: str) -> Site:
+def _open_v2(directory: str, name: str) -> CgroupParent:
     """Create the parent cgroup in v2, with as many controllers as the host allows."""
     if error := _create_cgroup_dir(f"{directory}/{name}"):
-        return Site(0, {}, error)
+        return CgroupParent(0, {}, error)
     reason = "no cgroup controller is delegated to Stead"
-    without_limits = Site(2, {f"{directory}/{name}": ()}, reason)
+    without_limits = CgroupParent(2, {f"{directory}/{name}": ()}, reason)
     if not _list_controllers(directory):
         return without_limits
     is_in_leaf = read_text("/proc/self/cgroup").rstrip().endswith(f"/{HOLDER_CGROUP}")
@@ -245,11 +245,11 @@ def _open_v2(directory: str, name: str) -> Site:
     return _prepare_services_unit(unit, name)
 
 
-def _prepare_services_unit(unit: ServicesUnit, name: str) -> Site:
+def _prepare_services_unit(unit: ServicesUnit, name: str) -> CgroupParent:
     idle_pids = map(int, read_text(f"{unit.directory}/cgroup.procs").split())
-    site = _enable_controllers(unit.directory, name, idle_pids)
-    site.services_unit = unit
-    return site
+    cgroup_parent = _enable_controllers(unit.directory, name, idle_pids)
+    cgroup_parent.services_unit = unit
+    return cgroup_parent
 
 
 def _list_controllers(directory: str) -> list[str]:
@@ -257,7 +257,7 @@ def _list_controllers(directory: str) -> list[str]:
     return [controller for controller in LIMIT_CONTROLLERS if controller in available]
 
 
-def _enable_controllers(directory: str, name: str, pids: Iterable[int]) -> Site:
+def _enable_controllers(directory: str, name: str, pids: Iterable[int]) -> CgroupParent:
     """Move `pids` to the leaf cgroup, and enable the controllers for the services' cgroups."""
     parent = f"{directory}/{name}"
     _create_cgroup_dir(parent)
@@ -274,7 +274,7 @@ def _enable_controllers(directory: str, name: str, pids: Iterable[int]) -> Site:
         )
     ]
     reason = f"cgroup {directory} contains other processes or is not delegated to Stead"
-    return Site(2, {parent: tuple(enabled)}, "" if enabled == available else reason)
+    return CgroupParent(2, {parent: tuple(enabled)}, "" if enabled == available else reason)
 
 
 def _create_cgroup_dir(path: str) -> str:

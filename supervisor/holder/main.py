@@ -51,7 +51,7 @@ from steadlib.linux import procfs
 from steadlib.linux.system_calls import LIBC
 from steadlib.version import VERSION
 from supervisor.holder import protocol, upgrade
-from supervisor.holder.cgroup_setup import find_site
+from supervisor.holder.cgroup_setup import find_cgroup_parent
 from supervisor.holder.deadlines import Deadlines
 from supervisor.holder.loop import Loop
 from supervisor.holder.orphans import Orphans
@@ -100,7 +100,7 @@ class Holder:
         self._install_signal_handlers()
         self._boot_id = procfs.read_boot_id()
         registry = Registry(state_dir)
-        self._cgroup_parent = find_site(state_dir)
+        self._cgroup_parent = find_cgroup_parent(state_dir)
         self._orphans = Orphans()
         bind_watcher = BindWatcher(state_dir, self._loop, self._orphans, log_message)
         self._processes = ProcessTable(

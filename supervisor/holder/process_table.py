@@ -25,7 +25,7 @@ from typing import Final
 
 from steadlib.limits import HOLDER_SERVICES_MAX, KIB, LOG_PIPE_SIZE
 from steadlib.linux import procfs
-from supervisor.holder.cgroup_setup import Site
+from supervisor.holder.cgroup_setup import CgroupParent
 from supervisor.holder.kept_sockets import SOCKET_NAME_PREFIX, KeptSocket, KeptSockets
 from supervisor.holder.log_writer import LogPipe, allowed_in_pipes, make_pipe, pipe_size
 from supervisor.holder.loop import Loop
@@ -89,7 +89,7 @@ class ProcessTable:
         self,
         registry: Registry,
         loop: Loop,
-        cgroup_parent: Site,
+        cgroup_parent: CgroupParent,
         boot_id: str,
         emit_event: Callable[[Event], None],
         log_message: Callable[[str], None],

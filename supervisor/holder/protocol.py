@@ -74,7 +74,7 @@ from typing import Any, Literal, TypedDict, TypeGuard
 
 from steadlib.errors import ErrorCode, ServiceError, UnavailableError
 from steadlib.limits import LOG_KEEP, LOG_KEEP_MIN, LOG_RATE, READY_FD_MAX
-from steadlib.linux.enter_view import Step
+from steadlib.linux.enter_view import MountStep
 
 VERSION = 1
 # In bytes. This is many times the size of a start request with a full environment.
@@ -119,7 +119,7 @@ class StartRequest:
     tmp: str | None = None  # The directory to mount as /tmp and /var/tmp, if possible.
     # The steps of steadlib/linux/enter_view.py to apply before switching the user. An unknown kind
     # of step fails the start, so a new kind needs the wrapper script on the previous release.
-    view: list[Step] | None = None
+    view: list[MountStep] | None = None
     # The path of the sd_notify socket, which the holder binds and passes in NOTIFY_SOCKET.
     notify: str | None = None
     # The descriptor to which the process writes a newline when it is ready, as in s6.

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from steadlib.limits import MIB
 from supervisor.holder.cgroup import APPLICATIONS_CGROUP, parse_counter, read_text, write_setting
-from supervisor.holder.cgroup_setup import Site
+from supervisor.holder.cgroup_setup import CgroupParent
 from supervisor.holder.loop import Loop
 
 CHECK_INTERVAL_S: Final = 1.0  # A full page cache also reaches the limit, many times a second.
@@ -91,17 +91,19 @@ def read_memory(cgroup: str) -> Reading | None:
 class ThrashingGuard:
     """A watch on the applications' cgroup, which runs only when they reach their limit."""
 
-    def __init__(self, loop: Loop, site: Site, log_message: Callable[[str], None]) -> None:
-        self._loop, self._site, self._log_message = loop, site, log_message
+    def __init__(
+        self, loop: Loop, cgroup_parent: CgroupParent, log_message: Callable[[str], None]
+    ) -> None:
+        self._loop, self._cgroup_parent, self._log_message = loop, cgroup_parent, log_message
         self._watch: tuple[select.epoll, int] | None = None
         self._readings: Sequence[Reading] = ()
 
     def watch(self) -> None:
         """Watch the cgroup if it exists. Call this whenever it may have been created."""
         self._unwatch()
-        if self._site.version != 2:
+        if self._cgroup_parent.version != 2:
             return
-        (base,) = self._site.controllers_by_directory
+        (base,) = self._cgroup_parent.controllers_by_directory
         cgroup = f"{base}/{APPLICATIONS_CGROUP}"
         try:
             # The file signals a change as an error, which the loop could not pause.

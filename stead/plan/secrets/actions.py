@@ -1,4 +1,4 @@
-"""The typed actions of a plan for secrets. Each has the `step`, its line in the shown plan.
+"""The typed actions of a plan for secrets. Each has its line in the shown plan.
 
 - A secret has one value, which is stored under one or more *keys* of the groups' configurations.
 - Readers and other hosts are given by their IDs. Only a present reader can add another.
@@ -20,7 +20,7 @@ from steadlib.errors import SteadError
 
 
 class Action(Struct, frozen=True, kw_only=True):
-    step: PlanLine
+    line: PlanLine
 
 
 class NewValue(Struct, frozen=True, kw_only=True):

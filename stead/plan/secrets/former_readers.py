@@ -97,7 +97,7 @@ def plan_former_readers(
     ]
     hosts = state.name_members(removed)
     action = RemoveHosts(
-        step=PlanLine("remove", subject, "they lack the role", hosts, is_removal=True),
+        line=PlanLine("remove", subject, "they lack the role", hosts, is_removal=True),
         group=access.group,
         member_ids=removed,
         unloading=select(Departure.UNLOADING),

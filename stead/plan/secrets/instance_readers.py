@@ -107,8 +107,8 @@ def plan_returning_instances(inputs: Inputs, access: GroupAccess) -> Planned[All
     if not returning or not (state.facts.has_role_key or rules_change):
         return Planned()
     subject = f"AWS readers of {access.group}"
-    step = PlanLine("add", subject, "they have the role", state.name_members(returning))
-    action = AllowInstances(step=step, group=access.group, member_ids=tuple(returning))
+    line = PlanLine("add", subject, "they have the role", state.name_members(returning))
+    action = AllowInstances(line=line, group=access.group, member_ids=tuple(returning))
     return Planned(actions=(action,))
 
 
@@ -128,6 +128,6 @@ def plan_former_instances(inputs: Inputs, access: GroupAccess) -> Planned[Remove
     if not successors:
         return Planned(notes=(f"no {subject} are removed, because no host has the group's roles",))
     reason = "they lack the role; rotate the group's secrets afterwards"
-    step = PlanLine("remove", subject, reason, inputs.state.name_members(removed), is_removal=True)
-    action = RemoveInstances(step=step, group=access.group, reader_ids=tuple(removed))
+    line = PlanLine("remove", subject, reason, inputs.state.name_members(removed), is_removal=True)
+    action = RemoveInstances(line=line, group=access.group, reader_ids=tuple(removed))
     return Planned(actions=(action,))

@@ -129,7 +129,7 @@ def _plan_hosts(
         obstacles += _require_socket(inputs, subject, reader, secrets[keys[0]])
     obstacles += check_identities(inputs, subject, added)
     action = AddHosts(
-        step=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
+        line=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
         group=access.group,
         member_ids=tuple(sorted(added)),
         keys_by_reader={reader: tuple(keys) for reader, keys in keys_by_reader.items()},
@@ -155,7 +155,7 @@ def _plan_role_keys(
         )
         return Planned(obstacles=(obstacle,))
     action = AddRoleKeys(
-        step=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
+        line=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
         group=access.group,
         role_keys=tuple(sorted(added)),
         reader=reader,

@@ -135,7 +135,7 @@ def _list_closing_groups(inputs: Inputs, actions: Iterable[Action]) -> set[str]:
     return {
         action.group
         for action in actions
-        if isinstance(action, DeleteRules | RemoveInstances | WriteRules) and action.step.is_removal
+        if isinstance(action, DeleteRules | RemoveInstances | WriteRules) and action.line.is_removal
         if inputs.state.get_group(action.group).rules
     }
 
@@ -191,8 +191,8 @@ def _plan_end_of_alerts(inputs: Inputs) -> Planned[StopAlerts]:
     stamp = inputs.declaration.withdrawn_webhook_stamp
     if not stamp or webhook is None or webhook.stamp != stamp:
         return Planned()
-    step = PlanLine(
+    line = PlanLine(
         "remove", "alerts", "are not in the file; the webhook is deleted", is_removal=True
     )
     keys = tuple(list_webhook_values(secrets, url_name))
-    return Planned(actions=(StopAlerts(step=step, keys=keys),))
+    return Planned(actions=(StopAlerts(line=line, keys=keys),))

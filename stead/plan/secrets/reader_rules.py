@@ -65,7 +65,7 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     drops_rule = any(
         rule and rule not in new_rules for rule in access.facts.rules.split(RULE_START)
     )
-    step = PlanLine(
+    line = PlanLine(
         "change" if access.facts.rules else "add",
         subject,
         reason,
@@ -76,7 +76,7 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     # In a locked ring, a host must read the permit secret to change the readers of the others.
     shares_permit = state.facts.is_locked and bool(access.declared_keys)
     action = WriteRules(
-        step=step,
+        line=line,
         group=access.group,
         text=access.rules,
         author=keeper,
@@ -129,8 +129,8 @@ def _plan_deletion(inputs: Inputs, group: str, facts: GroupFacts) -> Planned[Del
     readers = {reader for secret in facts.secrets.values() for reader in secret.readers}
     author = ring.member_id if ring.is_locked else inputs.choose_contact(readers)
     if author is not None:
-        step = PlanLine("remove", subject, "no AWS role needs them", is_removal=True)
-        return Planned(actions=(DeleteRules(step=step, group=group, author=author),))
+        line = PlanLine("remove", subject, "no AWS role needs them", is_removal=True)
+        return Planned(actions=(DeleteRules(line=line, group=group, author=author),))
     if readers:
         return Planned(drift=(f"the {subject} are not removed, because no reader is reachable",))
     return Planned()

@@ -50,7 +50,7 @@ def plan_rotation(
     keys = " and ".join(map(str, secret.keys))
     reason = f"{source} for {keys}; data that is encrypted with the old value becomes unreadable"
     action = StoreValue(
-        step=PlanLine("rotate", f"secret {name}", reason, is_removal=True),
+        line=PlanLine("rotate", f"secret {name}", reason, is_removal=True),
         value=NewValue(name=name, first_key=secret.keys[0], may_generate=secret.is_generated),
         destinations=tuple(
             Destination(key=key, readers=list_next_readers(inputs, access[key.group], key))
@@ -68,12 +68,12 @@ def name_access_rotation(inputs: Inputs, store: StoreValue) -> StoreValue:
         return store
     reason = "the hosts get new credentials for the backup location; revoke the old ones afterwards"
     return replace(
-        store, step=PlanLine("rotate", f"secret {ACCESS_SECRET}", reason, is_removal=True)
+        store, line=PlanLine("rotate", f"secret {ACCESS_SECRET}", reason, is_removal=True)
     )
 
 
 def plan_returns(inputs: Inputs) -> Iterator[PlanLine]:
-    """Yield a step for each secret that returns to an earlier value."""
+    """Yield a line for each secret that returns to an earlier value."""
     for name in filter(inputs.restores_value, inputs.fleet.secrets):
         yield PlanLine(
             "revert", f"secret {name}", "its earlier value is used again", is_removal=True

@@ -233,7 +233,7 @@ class ValuePlanner:
             warning = "; the old value is lost with its readers, as is any data encrypted with it"
         groups = dict.fromkeys(key.group.removesuffix(".default") for key in keys)
         readers = {reader for destination in destinations for reader in destination.readers}
-        step = PlanLine(
+        line = PlanLine(
             action="store",
             subject=f"secret {name}",
             reason=f"{source}for {', '.join(map(str, keys))}{warning}",
@@ -241,7 +241,7 @@ class ValuePlanner:
             hosts=self._inputs.state.name_members(readers),
             is_removal=discards_value,
         )
-        return StoreValue(step=step, value=value, destinations=destinations)
+        return StoreValue(line=line, value=value, destinations=destinations)
 
     def _list_obstacles(
         self, name: str, value: NewValue | CopiedValue, keys: Sequence[SecretKey]

@@ -17,8 +17,7 @@ state in the group's rollout document, so a change needs no controller.
   Each round is a change of its own, which begins once the previous one is done.
 
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
-is the result of its last finished rollout. A *move* is what the group's hosts must do next for a
-step. `is_move` is unrelated: it marks a service whose `group` the file has changed.
+is the result of its last finished rollout.
 
 A step is WAITING, then RUNNING (or STARTING, if no rollout checks its members), then DONE or
 FAILED. An undone step is RETURNING, and then RETURNED, or STAYS if its base no longer works.
@@ -28,7 +27,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite, is_same_package
@@ -45,9 +44,9 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         release: The release to roll out, or None to keep the group's. An ident that is not fully
             qualified is looked up in the channel when the step begins.
         base_config, base_release: The state to which the group returns if the change fails.
-        is_move: Whether the service enters the group from another one.
+        enters_group: Whether the service enters the group from another one.
         may_return: Whether the base is known to work.
-        is_ahead: Whether an unfinished earlier change had already moved the group from its base.
+        is_ahead: Whether an unfinished earlier change had already taken the group from its base.
         is_hurried: Whether each member has only a short trial, because the others are failing.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.
@@ -62,7 +61,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     base_config: ConfigId
     base_release: str | None = None
     is_addition: bool = False
-    is_move: bool = False
+    enters_group: bool = field(default=False, name="is_move")
     may_return: bool = True
     is_ahead: bool = False
     is_hurried: bool = False
@@ -161,7 +160,7 @@ class Replacement(Struct, frozen=True, kw_only=True):
         return self.successor if self.has_failed else self.former
 
 
-class Move(Enum):
+class StepAction(Enum):
     """What a host of the group has to do for a step."""
 
     BEGIN = auto()  # Start the step's rollout.
@@ -171,11 +170,11 @@ class Move(Enum):
     RETURN = auto()  # Start a rollout to the step's base.
 
 
-# The moves of a due step while no step has failed. The other states need none.
-FORWARD_MOVES = {
-    StepState.WAITING: Move.BEGIN,
-    StepState.STARTING: Move.CONFIRM,
-    StepState.RUNNING: Move.WATCH,
+# The actions of a due step while no step has failed. The other states need none.
+FORWARD_ACTIONS = {
+    StepState.WAITING: StepAction.BEGIN,
+    StepState.STARTING: StepAction.CONFIRM,
+    StepState.RUNNING: StepAction.WATCH,
 }
 FAILURE_STATES = frozenset(
     {StepState.FAILED, StepState.RETURNING, StepState.RETURNED, StepState.STAYS}
@@ -190,7 +189,7 @@ class StepProgress(Struct, frozen=True, kw_only=True):
     reason: str = ""
     is_cancelled: bool = False  # Whether it was stopped because another step had failed.
     has_hosts: bool = True
-    has_left_base: bool = False  # Whether a change has moved the group's good state from the base.
+    has_left_base: bool = False  # Whether a change has taken the group's good state from the base.
     is_rolling_back: bool = False  # Whether its rollout has failed, but is still running.
 
     @property
@@ -284,31 +283,31 @@ class ChangeProgress(Struct, frozen=True):
             return "another group has failed"
         return f"{culprit.step.group} {culprit.reason or 'has failed'}"
 
-    def list_moves(self) -> dict[str, Move]:
+    def list_actions(self) -> dict[str, StepAction]:
         """Return what is due now, by group."""
         choose = self._choose_return if self.has_failed else self._choose_advance
-        moves = {progress.step.group: choose(progress) for progress in self.steps}
-        return {group: move for group, move in moves.items() if move is not None}
+        actions = {progress.step.group: choose(progress) for progress in self.steps}
+        return {group: action for group, action in actions.items() if action is not None}
 
-    def _choose_advance(self, progress: StepProgress) -> Move | None:
+    def _choose_advance(self, progress: StepProgress) -> StepAction | None:
         is_failing = any(other.is_rolling_back for other in self.steps)
-        if is_failing and progress.step.is_move and progress.must_return:
-            return Move.RETURN  # The rollback of a client needs the former group.
+        if is_failing and progress.step.enters_group and progress.must_return:
+            return StepAction.RETURN  # The rollback of a client needs the former group.
         earlier = (other for other in self.steps if other.step.stage < progress.step.stage)
         if progress.state is StepState.WAITING and not all(other.is_passed for other in earlier):
             return None
-        return FORWARD_MOVES.get(progress.state)
+        return FORWARD_ACTIONS.get(progress.state)
 
-    def _choose_return(self, progress: StepProgress) -> Move | None:
+    def _choose_return(self, progress: StepProgress) -> StepAction | None:
         if progress.state is StepState.RUNNING:
-            return Move.CANCEL if progress.step.may_return else Move.WATCH
+            return StepAction.CANCEL if progress.step.may_return else StepAction.WATCH
         if progress.state is StepState.RETURNING:
-            return Move.WATCH
-        if progress.must_return and progress.step.is_move:
-            return Move.RETURN  # Its clients cannot return to a group that has no members.
+            return StepAction.WATCH
+        if progress.must_return and progress.step.enters_group:
+            return StepAction.RETURN  # Its clients cannot return to a group that has no members.
         if progress.must_return:
             later = (other for other in self.steps if other.step.stage > progress.step.stage)
-            return None if any(other.is_unsettled for other in later) else Move.RETURN
+            return None if any(other.is_unsettled for other in later) else StepAction.RETURN
         if progress.step.is_addition and not (self.is_returning or self.is_withdrawn(progress)):
-            return FORWARD_MOVES.get(progress.state)
+            return FORWARD_ACTIONS.get(progress.state)
         return None

@@ -7,7 +7,6 @@ else follows from it on the hosts.
   *retains* the removed services until its steps have succeeded.
 - Concurrent revisions can have the same number, so each also has an ID. Its *ancestry* lists the
   IDs of the revisions that it builds on, from which a host can tell what its author knew.
-- A service *moves* if the file changes its `group`.
 
 Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read. Format 3
 adds the versions of secrets and the later rounds of a change. A revision without either is stored
@@ -20,7 +19,7 @@ import zlib
 from functools import lru_cache
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
@@ -55,24 +54,24 @@ ANCESTORS_KEPT: Final = 256
 ID_SIZE: Final = 6
 
 
-class GroupMove(Struct, frozen=True):
-    """The arrival of a service in a group. Until it has moved, the service has `former_spec`."""
+class FormerGroup(Struct, frozen=True):
+    """The group that a service leaves, because the file has changed its `group`."""
 
-    former_spec: str
-    revision: int  # The revision of the fleet that has asked for the move.
+    former_spec: str  # The service has this spec until it has entered the new group.
+    revision: int  # The revision of the fleet that has changed the group.
 
 
 class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The compressed part of the document.
 
     A stored version of a group's configuration normally includes the service's spec. `base_specs`
-    and `moves` supply the spec where there is no such version.
+    and `former_groups` supply the spec where there is no such version.
 
     Attributes:
         ancestry: The IDs of this revision and its ancestors, newest first.
         changes: The changes that had not succeeded when the revision was published, and its own.
         base_specs: By group, the spec from before its first version that includes one.
-        moves: The groups into which a service has been moved.
+        former_groups: By group, the one from which its service has come.
         spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
         replaced_secrets: The earlier version of each GROUP:KEY that this revision has changed.
@@ -84,7 +83,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ancestry: tuple[bytes, ...] = ()
     changes: tuple[Change, ...] = ()
     base_specs: dict[str, str] = {}
-    moves: dict[str, GroupMove] = {}
+    former_groups: dict[str, FormerGroup] = field(default_factory=dict, name="moves")
     spec_hashes: dict[str, tuple[str, ...]] = {}
     edited_services: tuple[str, ...] = ()
     replaced_secrets: dict[str, int] = {}
@@ -112,7 +111,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         name = group.partition(".")[0]
         services = [change.retained_services.get(name) for change in self.changes]
         known = [item.spec for item in (self.declaration.services.get(name), *services) if item]
-        known += [move.former_spec for move in self.moves.values()]
+        known += [former.former_spec for former in self.former_groups.values()]
         known += self.base_specs.values()
         return spec in known or any(parse_spec(spec) == parse_spec(text) for text in known)
 
@@ -217,7 +216,10 @@ def _validate_content(content: Content) -> None:
     if not content.id:
         raise FormatError(SUBJECT, "is incomplete")
     validate(content.declaration)
-    specs = [*content.base_specs.values(), *(move.former_spec for move in content.moves.values())]
+    specs = [
+        *content.base_specs.values(),
+        *(former.former_spec for former in content.former_groups.values()),
+    ]
     for change in content.changes:
         specs += [service.spec for service in change.retained_services.values()]
         for step in change.list_all_steps():

@@ -112,8 +112,8 @@ def _list_unpermitted(
         if service is not None:
             groups = [str(service.parse().service_group)]
             # If the file has changed the service's `group`, the host may still be in the old one.
-            if move := content.moves.get(groups[0]):
-                groups.append(str(parse_spec(move.former_spec).service_group))
+            if former := content.former_groups.get(groups[0]):
+                groups.append(str(parse_spec(former.former_spec).service_group))
             if not any(records.may_run(member.announcement.public_key, item) for item in groups):
                 yield name
 

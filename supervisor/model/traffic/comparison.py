@@ -23,7 +23,7 @@ from supervisor.model.traffic.judge import UpdateJudge
 from supervisor.model.traffic.responses import NO_SPLIT_RESPONSES, Responses, SplitResponses
 
 
-class Step(NamedTuple):
+class ShiftStep(NamedTuple):
     """A step of the traffic shift.
 
     `time_fraction` is the step's part of the comparison's duration, and `requests` is the number of
@@ -37,7 +37,7 @@ class Step(NamedTuple):
 
 # An error rate of 20% goes unnoticed in these 40 requests with a probability of 0.01%. A larger
 # share would need more failed requests for the same evidence.
-STEPS: Final = (Step(0.1, 0.25, 5), Step(0.25, 0.75, 35))
+STEPS: Final = (ShiftStep(0.1, 0.25, 5), ShiftStep(0.25, 0.75, 35))
 EXTENSION_MAX_S: Final = 60.0
 # The evidence that fails an update once the extension has run out, which happens only with little
 # traffic.

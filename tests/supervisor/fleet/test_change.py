@@ -1,4 +1,4 @@
-"""The moves that carry a change forward, and those that undo it after a failure.
+"""The actions that carry a change forward, and those that undo it after a failure.
 
 Unless a test says otherwise, the groups db, api and web change in this order.
 """
@@ -13,8 +13,8 @@ from supervisor.fleet.core.change import (
     Change,
     ChangeProgress,
     GroupStep,
-    Move,
     RetainedService,
+    StepAction,
     StepProgress,
 )
 from supervisor.model.groups.config import ConfigId
@@ -65,38 +65,38 @@ def build_tiers(states, **fields_by_group):
 
 
 @pytest.mark.parametrize(
-    ("states", "moves"),
+    ("states", "actions"),
     [
-        ("waiting waiting waiting", {"db": Move.BEGIN}),
-        ("starting waiting waiting", {"db": Move.CONFIRM}),
-        ("running waiting waiting", {"db": Move.WATCH}),
-        ("done waiting waiting", {"api": Move.BEGIN}),
-        ("running done waiting", {"db": Move.WATCH}),
-        ("done done running", {"web": Move.WATCH}),
+        ("waiting waiting waiting", {"db": StepAction.BEGIN}),
+        ("starting waiting waiting", {"db": StepAction.CONFIRM}),
+        ("running waiting waiting", {"db": StepAction.WATCH}),
+        ("done waiting waiting", {"api": StepAction.BEGIN}),
+        ("running done waiting", {"db": StepAction.WATCH}),
+        ("done done running", {"web": StepAction.WATCH}),
         ("done done done", {}),
     ],
 )
-def test_a_step_begins_when_all_earlier_stages_are_done(states, moves):
-    assert build_tiers(states).list_moves() == moves
+def test_a_step_begins_when_all_earlier_stages_are_done(states, actions):
+    assert build_tiers(states).list_actions() == actions
 
 
 @pytest.mark.parametrize(
-    ("states", "moves", "is_returning"),
+    ("states", "actions", "is_returning"),
     [
         ("failed waiting waiting", {}, False),
-        ("done failed waiting", {"db": Move.RETURN}, True),
-        ("done done failed", {"api": Move.RETURN}, True),
-        ("done returning failed", {"api": Move.WATCH}, True),
-        ("done returned failed", {"db": Move.RETURN}, True),
+        ("done failed waiting", {"db": StepAction.RETURN}, True),
+        ("done done failed", {"api": StepAction.RETURN}, True),
+        ("done returning failed", {"api": StepAction.WATCH}, True),
+        ("done returned failed", {"db": StepAction.RETURN}, True),
         ("returned returned failed", {}, False),
-        ("done failed running", {"web": Move.CANCEL}, True),
-        ("done stays failed", {"db": Move.RETURN}, True),
+        ("done failed running", {"web": StepAction.CANCEL}, True),
+        ("done stays failed", {"db": StepAction.RETURN}, True),
         ("stays returned failed", {}, False),
     ],
 )
-def test_after_a_failure_the_groups_return_in_reverse_order(states, moves, is_returning):
+def test_after_a_failure_the_groups_return_in_reverse_order(states, actions, is_returning):
     progress = build_tiers(states)
-    assert (progress.list_moves(), progress.is_returning) == (moves, is_returning)
+    assert (progress.list_actions(), progress.is_returning) == (actions, is_returning)
 
 
 @pytest.mark.parametrize(
@@ -116,16 +116,16 @@ def test_after_a_failure_the_groups_return_in_reverse_order(states, moves, is_re
     ],
 )
 def test_only_a_group_that_a_change_has_moved_from_a_working_base_returns(states, api, returning):
-    assert build_tiers(states, api=api).list_moves() == {returning: Move.RETURN}
+    assert build_tiers(states, api=api).list_actions() == {returning: StepAction.RETURN}
 
 
 @pytest.mark.parametrize(
     ("state", "other_state", "move"),
-    [("waiting", "running", Move.BEGIN), ("running", "failed", Move.CANCEL)],
+    [("waiting", "running", StepAction.BEGIN), ("running", "failed", StepAction.CANCEL)],
 )
 def test_the_groups_of_one_stage_run_and_fail_together(state, other_state, move):
     progress = build_progress(build_step("api", 1, state), build_step("web", 1, other_state))
-    assert progress.list_moves()["api"] is move
+    assert progress.list_actions()["api"] is move
 
 
 @pytest.mark.parametrize("is_addition", [False, True])
@@ -133,40 +133,46 @@ def test_a_repair_is_not_cancelled_and_delays_no_return(is_addition):
     """Its rollout may wait for an approval or a window without end."""
     web = {"may_return": False, "is_addition": is_addition}
     progress = build_tiers("done failed running", web=web)
-    assert progress.list_moves() == {"web": Move.WATCH, "db": Move.RETURN}
+    assert progress.list_actions() == {"web": StepAction.WATCH, "db": StepAction.RETURN}
 
 
 @pytest.mark.parametrize("state", ["waiting", "starting"])
 def test_a_group_without_hosts_delays_nothing(state):
     absent = {"has_hosts": False}
-    assert build_tiers(f"{state} waiting waiting", db=absent).list_moves()["api"] is Move.BEGIN
+    assert (
+        build_tiers(f"{state} waiting waiting", db=absent).list_actions()["api"] is StepAction.BEGIN
+    )
     progress = build_tiers(f"{state} done done", db=absent)
     assert (progress.is_complete, progress.is_done) == (True, False)
 
 
 @pytest.mark.parametrize(
-    ("states", "addition", "moves"),
+    ("states", "addition", "actions"),
     [
         ("done failed waiting", "db", {}),
-        ("starting failed waiting", "db", {"db": Move.CONFIRM}),
-        ("done failed waiting", "web", {"db": Move.RETURN}),
-        ("returned failed waiting", "web", {"web": Move.BEGIN}),
+        ("starting failed waiting", "db", {"db": StepAction.CONFIRM}),
+        ("done failed waiting", "web", {"db": StepAction.RETURN}),
+        ("returned failed waiting", "web", {"web": StepAction.BEGIN}),
         ("returned failed done", "web", {}),
         ("failed waiting waiting", "db", {}),
     ],
 )
-def test_an_addition_is_made_despite_a_failure_and_never_returns(states, addition, moves):
+def test_an_addition_is_made_despite_a_failure_and_never_returns(states, addition, actions):
     fields = {addition: {"is_addition": True, "may_return": False}}
-    assert build_tiers(states, **fields).list_moves() == moves
+    assert build_tiers(states, **fields).list_actions() == actions
 
 
 def test_no_combination_of_states_mixes_the_directions_or_removes_too_early():
     for states in product(StepState, repeat=3):
         progress = build_tiers(" ".join(states))
         has_failed = not FAILURES.isdisjoint(states)
-        forbidden = {Move.BEGIN, Move.CONFIRM} if has_failed else {Move.CANCEL, Move.RETURN}
+        forbidden = (
+            {StepAction.BEGIN, StepAction.CONFIRM}
+            if has_failed
+            else {StepAction.CANCEL, StepAction.RETURN}
+        )
         assert progress.has_failed is has_failed, states
-        assert forbidden.isdisjoint(progress.list_moves().values()), states
+        assert forbidden.isdisjoint(progress.list_actions().values()), states
         assert progress.is_complete is (set(states) == {StepState.DONE}), states
 
 

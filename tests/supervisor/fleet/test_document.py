@@ -21,7 +21,7 @@ from supervisor.fleet.core.document import (
     NO_DOCUMENT,
     Content,
     Document,
-    GroupMove,
+    FormerGroup,
     revise,
 )
 from supervisor.fleet.core.first_format import (
@@ -133,7 +133,7 @@ def test_the_history_names_the_services_that_each_revision_has_changed():
             (encode_body(2, replace(content, ancestry=(b"id",))), False)
             for content in (
                 Content(base_specs={"web.default": "ident ="}),
-                Content(moves={"web.default": GroupMove("ident =", 1)}),
+                Content(former_groups={"web.default": FormerGroup("ident =", 1)}),
                 Content(changes=(replace(CHANGE, steps=(replace(STEP, group="web"),)),)),
                 Content(
                     changes=(

@@ -12,7 +12,7 @@ import pytest
 from steadlib.limits import MIB, SERVICE_PIDS_MAX
 from supervisor.holder import cgroup, cgroup_setup
 from supervisor.holder.cgroup import ControlGroup
-from supervisor.holder.cgroup_setup import Site
+from supervisor.holder.cgroup_setup import CgroupParent
 from tests.support.waiting import DEADLINE_S, until
 
 V1_MOUNTS = """\
@@ -118,14 +118,16 @@ def test_membership_compares_the_last_two_path_components() -> None:
 
 
 def test_the_default_pids_limit_is_not_reported_as_a_missing_request() -> None:
-    site = Site(version=0, controllers_by_directory={}, unavailable_reason="no cgroups")
-    assert list(site.list_missing_limits()) == ["pids", "memory", "cpu"]
-    _, warnings = site.create_cgroup(
+    cgroup_parent = CgroupParent(
+        version=0, controllers_by_directory={}, unavailable_reason="no cgroups"
+    )
+    assert list(cgroup_parent.list_missing_limits()) == ["pids", "memory", "cpu"]
+    _, warnings = cgroup_parent.create_cgroup(
         "web.1", {"pids": float(SERVICE_PIDS_MAX)}, shared_memory=512 * MIB
     )
     assert warnings == []
     # Any other value was requested explicitly, so it causes a warning.
-    _, warnings = site.create_cgroup("web.1", {"pids": 30.0})
+    _, warnings = cgroup_parent.create_cgroup("web.1", {"pids": 30.0})
     assert len(warnings) == 1
 
 
@@ -136,13 +138,13 @@ def test_operations_without_cgroups_are_no_ops() -> None:
     assert empty_group.pids() is None
     assert not empty_group.contains(os.getpid())
     assert empty_group.describe_oom() == ""
-    site = Site(
+    cgroup_parent = CgroupParent(
         version=0,
         controllers_by_directory={},
         unavailable_reason="no cgroup file system is mounted",
     )
-    assert site.describe() == "session only: no cgroup file system is mounted"
-    assert site.create_cgroup("web.1", {"memory": 5.0, "nofile": 3.0}) == (
+    assert cgroup_parent.describe() == "session only: no cgroup file system is mounted"
+    assert cgroup_parent.create_cgroup("web.1", {"memory": 5.0, "nofile": 3.0}) == (
         ControlGroup([]),
         ["no memory limit: no cgroup file system is mounted"],
     )

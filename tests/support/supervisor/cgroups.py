@@ -11,11 +11,11 @@ import pytest
 
 def explain_missing_cgroups() -> str:
     """Return the reason why cgroups are unavailable, or an empty string if they are available."""
-    # Probe in a subprocess, because find_site() may move its caller to a leaf cgroup.
+    # Probe in a subprocess, because find_cgroup_parent() may move its caller to a leaf cgroup.
     with tempfile.TemporaryDirectory() as state:
         code = (
-            "import sys; from supervisor.holder.cgroup_setup import find_site; "
-            "s = find_site(sys.argv[1]); print(s.describe()); s.remove_if_empty()"
+            "import sys; from supervisor.holder.cgroup_setup import find_cgroup_parent; "
+            "s = find_cgroup_parent(sys.argv[1]); print(s.describe()); s.remove_if_empty()"
         )
         description = subprocess.run(
             [sys.executable, "-P", "-c", code, state],

@@ -30,7 +30,7 @@ from supervisor.holder import orphans
 read, reads = orphans.Orphans._index_process, open(f"{sys.argv[2]}/reads", "a", buffering=1)
 orphans.Orphans._index_process = lambda self, pid: (print(pid, file=reads), read(self, pid))[1]
 orphans.SEEN_S = 1000.0
-main.find_site = lambda state: cgroup_setup.Site(0, {}, "not in this test")
+main.find_cgroup_parent = lambda state: cgroup_setup.CgroupParent(0, {}, "not in this test")
 main.main()
 """
 SLEEPING_SUPERVISOR = ("/bin/sleep", "100000")  # A placeholder: tests act as the supervisor.

@@ -89,8 +89,8 @@ def plan(*arguments, **options):
 
 def list_steps(result):
     actions = (*result.new_hosts, *result.unused_values, *result.follow_ups)
-    lines = [*(action.step for action in actions), *result.returns]
-    return [str(line) for line in (*lines, *(action.step for action in result.removals))]
+    lines = [*(action.line for action in actions), *result.returns]
+    return [str(line) for line in (*lines, *(action.line for action in result.removals))]
 
 
 def test_a_new_secret_is_generated_for_the_hosts_of_each_key():
@@ -146,7 +146,7 @@ def test_a_lost_key_is_copied_from_another_key_under_a_new_name():
     (store,) = result.unused_values
     assert [item.key.stored_name for item in store.destinations] == ["password.v2000"]
     assert (store.value.source.group, store.value.reader) == (WEB, "a")
-    assert not store.step.is_removal
+    assert not store.line.is_removal
     assert (result.follow_ups, result.obstacles) == ((), ())
 
 
@@ -166,7 +166,7 @@ def test_generating_a_lost_value_again_needs_confirmation():
     secrets = LOGIN.replace("web.", "db.")
     (store,) = plan_loss(secrets, write_file(secrets, db="c")).unused_values
     assert store.value.may_generate
-    assert store.step.is_removal
+    assert store.line.is_removal
 
 
 def test_a_value_is_kept_while_its_unreachable_reader_is_listed():
