@@ -22,6 +22,13 @@ DEPOT_VARIABLES: Final = ("STEAD_DEPOT_URL", "HAB_BLDR_URL")
 DEFAULT_SUPERVISOR_DIR: Final = "/hab/sup"
 
 
+def format_project_command(arguments: str, environment: str) -> str:
+    """Format a `stead` command line that targets an environment of a project."""
+    if environment == PRODUCTION:
+        return f"stead {arguments}"
+    return f"stead {arguments} --env {environment}"
+
+
 def find_overrides(top_level: Fields, environment: str, *, advice: str) -> Fields | None:
     """Return an environment's table, or None for production. `advice` says how to create one."""
     environments = top_level.subtable("environments")

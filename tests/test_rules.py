@@ -325,3 +325,40 @@ def test_components_assign_no_field_of_another_one() -> None:
         )
         == []
     )
+
+
+MESSAGE = r"\w+\.(?:advice|cause|next|next_step|problem|\w*reason)"
+MESSAGE_CONDITION = re.compile(
+    rf'\b{MESSAGE}\.(?:starts|ends)with\([^)]*\)|"[^"]+" (?:not )?in {MESSAGE}\b'
+    rf'|\b{MESSAGE} [=!]= f?"[^" ]* [^"]*"'
+)
+ALLOWED_MESSAGE_CONDITIONS = {
+    '"already locked" not in error.cause',  # Before 0.17, restic has no exit code for this.
+    '"does not exist" in error.cause',  # CloudFormation has no error code for this.
+    'packets.reason.startswith("send")',  # This is the name of a counter.
+    'error.next.startswith("stead ")',  # An agent sends its advice as plain text.
+}
+
+
+@pytest.mark.parametrize(
+    "planted",
+    [
+        'error.next == "stead aws doctor"',
+        'symptom.next_step != f"stead why {name}"',
+        '"is full" in error.cause',
+        "member.blocked_reason.startswith(PREFIX)",
+    ],
+)
+def test_a_planted_condition_on_a_message_is_found(planted: str) -> None:
+    assert MESSAGE_CONDITION.findall(f"if {planted}:\n") == [planted]
+
+
+def test_no_condition_reads_a_message_field() -> None:
+    """The wording may change, so a decision needs an error code or a field."""
+    conditions = {
+        condition
+        for package in ("hart", "builder", "depot", "supervisor", "stead", "steadlib")
+        for file in (PROJECT / package).rglob("*.py")
+        for condition in MESSAGE_CONDITION.findall(file.read_text())
+    }
+    assert conditions == ALLOWED_MESSAGE_CONDITIONS

@@ -11,7 +11,7 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.lines import PlanLine
 from stead.plan.placement import HostSetup
-from stead.plan.text import show_plan_lines
+from stead.plan.text import build_json_rows, show_plan_lines
 from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
 from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import EXIT_DIFFERS
@@ -57,7 +57,7 @@ def show_result(
     lines = [*setup.lines, *plan.list_lines()]
     differs = bool(lines or plan.drift or setup.failures)
     if options.as_json:
-        rows = [line.to_json_row() for line in lines]
+        rows = build_json_rows(lines)
         drift = list(map(hint_rewriters.messages, [*map(str, setup.failures), *plan.drift]))
         notes = list(map(hint_rewriters.messages, plan.notes))
         result = {"steps": rows, "drift": drift, "notes": notes, "revision": revision}
@@ -76,7 +76,8 @@ def show_plan_without_ring(
     """Show a dry run that has no supervisor to ask, and return its exit code."""
     show_heading(fleet.name, options.clone)
     if options.as_json:
-        result = {"steps": [line.to_json_row() for line in lines], "drift": drift, "notes": []}
+        drift = list(map(hint_rewriters.messages, drift))
+        result = {"steps": build_json_rows(lines), "drift": drift, "notes": []}
         show_json(
             {**result, "revision": 0, "applied": False, **describe_source(fleet.name, options)}
         )

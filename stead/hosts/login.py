@@ -68,9 +68,11 @@ class Login(Struct, frozen=True):
 
     def direct_here(self, command: str) -> str:
         """Return a suggested `stead` command in a form that runs on this host."""
-        if self.config_file:
-            return command.replace("stead ", f"stead --on {self.label} ", 1)
-        return self.sudo_prefix + command
+        if not self.config_file:
+            return self.sudo_prefix + command
+        if command.startswith("stead --on "):
+            return command
+        return command.replace("stead ", f"stead --on {self.label} ", 1)
 
     @property
     def login_advice(self) -> str:

@@ -15,10 +15,12 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from msgspec.structs import replace
+
 from hart.config.secret_reference import KEY, RING
 from hart.runtime.resource_limits import LIMITS, format_exact_amount
 from stead.plan.lines import RISK_ACTION, PlanLine
-from steadlib.cli.console import format_value, get_output_width, show_lines
+from steadlib.cli.console import format_value, get_output_width, hint_rewriters, show_lines
 from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
 from supervisor.cli.configuration.config_view import format_config_value
@@ -31,9 +33,24 @@ INDENT: Final = " " * 4
 PIPED_WIDTH: Final = 100  # A CI log has no width of its own.
 
 
+def add_environment(line: PlanLine) -> PlanLine:
+    """Return a line whose suggested commands repeat `--env`. The user's values stay as they are."""
+    rewrite = hint_rewriters.messages
+    return replace(
+        line,
+        reason=rewrite(line.reason),
+        shown_reason=line.shown_reason and rewrite(line.shown_reason),
+        advice=rewrite(line.advice),
+    )
+
+
+def build_json_rows(lines: Sequence[PlanLine]) -> list[dict[str, object]]:
+    return [add_environment(line).to_json_row() for line in lines]
+
+
 def show_plan_lines(lines: Sequence[PlanLine]) -> None:
     width = get_output_width()
-    for line in lines:
+    for line in map(add_environment, lines):
         headline = format_value(describe_line(line))
         changes = list(map(format_value, describe_changes(line)))
         if line.action == RISK_ACTION and line.advice:

@@ -263,6 +263,11 @@ def show_lines(lines: Iterable[str]) -> None:
             print(hint_rewriters.data(line), file=out)
 
 
+def wrap_output(text: str, width: int, *, indent: str = "", hang: str | None = None) -> list[str]:
+    """Wrap text for `show_lines`, which would not recognize a command that spans two lines."""
+    return wrap(hint_rewriters.data(text), width, indent=indent, hang=hang)
+
+
 def get_encoding(stream: IO[str] | None) -> str:
     """Return the stream's encoding.
 
@@ -378,7 +383,7 @@ def show_fields(record: Mapping[str, object] | Struct, *, as_json: bool) -> None
             if width is None:
                 lines.append(prefix + format_value(item))
             else:
-                lines += wrap(format_value(item), width, indent=prefix, hang=hanging_indent)
+                lines += wrap_output(format_value(item), width, indent=prefix, hang=hanging_indent)
     show_lines(lines)
 
 

@@ -50,7 +50,8 @@ class LiveLine:
                 if self._stopped.is_set():
                     return
                 if elapsed_s >= self._after_s:
-                    self._draw(self._text(int(elapsed_s)).split("\n"))
+                    text = console.hint_rewriters.messages(self._text(int(elapsed_s)))
+                    self._draw(text.split("\n"))
             self._stopped.wait(1 - elapsed_s % 1)  # Wake up at the next whole second.
 
     def _draw(self, lines: list[str]) -> None:

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from msgspec import UNSET, structs
 
-from steadlib.cli.console import BOLD, DIM, RED, YELLOW
+from steadlib.cli.console import BOLD, DIM, RED, YELLOW, wrap_output
 from steadlib.cli.duration import format_duration
-from steadlib.cli.text_layout import display_width, format_value, measure_columns, wrap
+from steadlib.cli.text_layout import display_width, format_value, measure_columns
 from steadlib.messages import to_plain
 from supervisor.base.journal.history import JournalEntry, JournalLine, collapse_cycles
 from supervisor.model.lifecycle.events import BACKOFF_STATES
@@ -111,9 +111,9 @@ def format_status_table(
         lines.append(COLUMN_GAP.join(cells).rstrip())
         for reason in iter_reasons(row):
             if reason not in shared_notices:
-                lines += wrap(format_value(reason), width, indent=INDENT, hang=INDENT + "  ")
+                lines += wrap_output(format_value(reason), width, indent=INDENT, hang=INDENT + "  ")
     for notice, names in shared_notices.items():
-        lines += wrap(format_value(f"{notice}: {', '.join(names)}"), width, hang=INDENT)
+        lines += wrap_output(format_value(f"{notice}: {', '.join(names)}"), width, hang=INDENT)
     return [*lines, *suggest_next_commands(table_rows)]
 
 
@@ -373,7 +373,7 @@ def format_service_detail(row: ServiceRow, width: int, now: float, paint: Paint)
     if level not in (StatusLevel.FAILED, StatusLevel.PENDING):
         reasons.insert(0, describe_state_reason(row))
     for reason in reasons:
-        lines += wrap(format_value(reason), width, indent=INDENT, hang=INDENT + "  ")
+        lines += wrap_output(format_value(reason), width, indent=INDENT, hang=INDENT + "  ")
     lines += suggest_next_commands([TableRow.from_service(row)])
     lines += _format_field_list(_select_detail_fields(row, now), width, paint)
     return lines
@@ -410,7 +410,7 @@ def _format_field_list(fields: dict[str, Any], width: int, paint: Paint) -> list
         indent = " " * margin
         hang = indent + "  " if is_multiline else indent
         for number, line in enumerate(value if is_multiline else [value]):
-            first, *rest = wrap(format_value(line), width, indent=indent, hang=hang)
+            first, *rest = wrap_output(format_value(line), width, indent=indent, hang=hang)
             if number == 0:  # The field's name replaces the indentation of its first line.
                 title = paint(name.replace("_", " "), DIM) + " " * (margin - len(name))
             else:

@@ -37,6 +37,7 @@ class Symptom(Struct, frozen=True, kw_only=True):
             of two domains.
         failure: The cause of the failure and the time at which it began.
         next_step: The command to suggest to the operator.
+        blames_update: Whether the group's latest update is the likely cause.
         report_after_s: How long the symptom must last before it is reported.
         down_groups: For a lost host, the groups that have no other reachable member.
         may_be_partitioned: For a lost host, whether the observing host may be the one that is cut
@@ -52,6 +53,7 @@ class Symptom(Struct, frozen=True, kw_only=True):
     process: str = ""  # The name of a failed job that is an additional process of its service.
     failure: ServiceFailure
     next_step: str
+    blames_update: bool = False
     report_after_s: float = 0.0
     down_groups: tuple[str, ...] = ()
     may_be_partitioned: bool = False

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 FACT: Final = "lock"
 NEXT_STEP: Final = "stead ring operators"
-NO_DELEGATION: Final = "the ring lock holds back the channel's release"
 DROPPED_NOTICE_S: Final = 24 * 3600
 
 
@@ -79,11 +78,16 @@ def describe_missing_delegation(ring: Ring, group: str) -> Notice:
     steps = [f"stead rollout start {group}"]
     if not read_authority(ring.lock.trust, ring.records, group).follows_channel:
         steps.insert(0, f"stead --on {ring.members.me.announcement.name} ring permit {group}")
-    reason = f"{NO_DELEGATION}, because {group} did not follow a channel at its last rollout"
+    reason = (
+        f"the ring lock holds back the channel's release, because {group} did not follow a channel "
+        "at its last rollout"
+    )
     return Notice(reason, ", then ".join(steps))
 
 
-def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> list[Notice]:
+def list_service_notices(
+    ring: Ring, group: str, member: GroupMember | None, *, lacks_delegation: bool
+) -> list[Notice]:
     """Describe why the other hosts ignore a local service or its domains."""
     if not ring.lock.is_locked:
         return []
@@ -91,7 +95,7 @@ def list_service_notices(ring: Ring, group: str, member: GroupMember | None) -> 
         name = ring.members.me.announcement.name
         reason = f"other hosts ignore {group} on {name}, because no operator has permitted it there"
         return [Notice(reason, permits.suggest_permit(name, group))]
-    if member is not None and member.update_blocked_reason.startswith(NO_DELEGATION):
+    if member is not None and lacks_delegation:
         return [describe_missing_delegation(ring, group)]
     if member is not None and (domains := ring.lock.membership.list_unapproved_domains(member)):
         reason = (

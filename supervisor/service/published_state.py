@@ -48,6 +48,7 @@ class PublishedState:
         self._restart_timer: asyncio.TimerHandle | None = None
         self.channel_head = ""
         self.hold_reason = ""
+        self.lacks_delegation = False  # Whether the ring lock is the cause of `hold_reason`.
         self.depot_unreachable = False
         self._missing_releases: tuple[Ident, ...] = ()
         self.rollout_id = ""
@@ -62,12 +63,18 @@ class PublishedState:
         self.rollout_id = new_rollout_id
 
     def set_channel_status(
-        self, *, head: str | None = None, held: str | None = None, unreachable: bool | None = None
+        self,
+        *,
+        head: str | None = None,
+        held: str | None = None,
+        lacks_delegation: bool = False,
+        unreachable: bool | None = None,
     ) -> None:
         """Update the status of the group's channel. An argument of None keeps the old value."""
         previous = self.channel_head, self.hold_reason, self.depot_unreachable
         self.channel_head = self.channel_head if head is None else head
-        self.hold_reason = self.hold_reason if held is None else held
+        if held is not None:
+            self.hold_reason, self.lacks_delegation = held, lacks_delegation
         self.depot_unreachable = self.depot_unreachable if unreachable is None else unreachable
         if previous != (self.channel_head, self.hold_reason, self.depot_unreachable):
             self._service.retry_or_rerender()

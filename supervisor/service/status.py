@@ -236,7 +236,10 @@ def describe_run(run: Run) -> str:
 
 def list_lock_notices(service: Service) -> list[str]:
     ring, group = service.host.ring, str(service.spec.service_group)
-    own = lock_notices.list_service_notices(ring, group, service.published.last_member)
+    published = service.published
+    own = lock_notices.list_service_notices(
+        ring, group, published.last_member, lacks_delegation=published.lacks_delegation
+    )
     return [str(notice) for notice in (*own, *lock_notices.list_ring_notices(ring))]
 
 

@@ -57,6 +57,7 @@ def promote(fleet: FleetFile, options: ApplyOptions, source: Selector) -> int:
             contact = connections.open_contact()
             state, status = contact.send(GetFleet()), contact.send(CheckFleetStatus())
         except SteadError as error:  # Its advice is for the other environment, not for this one.
+            error.cause = source.rewrite_hints(error.cause)
             error.next = source.rewrite_hints(error.next)
             raise
         # The records map sources to releases. Only a release that runs well there is accepted.

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from hart.archive.tar_sink import open_tar_sink
 from stead.agent.backups import choice
 from stead.agent.backups.backup_catalog import ListedBackup, describe_backup
+from stead.environments import format_project_command
 from stead.hosts import restore_time, running_jobs
 from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
@@ -93,7 +94,8 @@ def backup(
     """
     if copy is not None:
         if not lists:
-            raise UsageError("--from", "requires --list", next="add --list, or run stead restore")
+            command = format_project_command("restore", environment)
+            raise UsageError("--from", "requires --list", next=f"add --list, or run {command}")
         project = project_directory.find_project(environment).project
         rows = read_catalog(find_local_repository(copy, project.service))
         show_backups(project, rows, as_json=as_json)

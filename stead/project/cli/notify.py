@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import click
 
 from hart.config.secret_names import generate_secret
+from stead.environments import format_project_command
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
@@ -54,7 +55,8 @@ def notify(
     """
     webhook_url = ""
     if not off:
-        entered_url = read_secret("webhook URL", "to disable notifications: stead notify --off")
+        command = format_project_command("notify --off", environment)
+        entered_url = read_secret("webhook URL", f"to disable notifications: {command}")
         webhook_url = validate_webhook_url(entered_url)
     if webhook_url and payload_format:
         webhook_url = with_format(webhook_url, payload_format)

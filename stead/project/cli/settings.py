@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from hart.config.secret_names import generate_secret
+from stead.environments import format_project_command
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.plan_files import PLAN_PATHS
@@ -116,7 +117,7 @@ def set_values(
             if file is not None:
                 given = (variables.to_config_key(text.partition("=")[0]) for text in assignments)
                 others = {key: imported[key] for key in imported.keys() - {*skipped, *given}}
-                skipped += skip_development_values(hosts.project_dir, file, others)
+                skipped += skip_development_values(hosts.project_dir, file, others, environment)
             for key in skipped:
                 for values in (plain_values, secret_values, imported):
                     values.pop(key, None)
@@ -172,7 +173,9 @@ def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -
     return [f"env.{name}" for name in bound]
 
 
-def skip_development_values(project_dir: Path, file: str, imported: Mapping[str, str]) -> list[str]:
+def skip_development_values(
+    project_dir: Path, file: str, imported: Mapping[str, str], environment: str
+) -> list[str]:
     """Warn about unfit values. Return their keys if the file is imported on Stead's advice."""
     from stead.hosts.plan_questions import asks_for  # This loads the builder.
 
@@ -182,9 +185,11 @@ def skip_development_values(project_dir: Path, file: str, imported: Mapping[str,
     names = ", ".join(key.removeprefix("env.") for key in keys)
     problem = f"the file has development or example values for {names}"
     if asks_for(project_dir, os.path.relpath(file, project_dir)):
-        warn(f"{problem}, so these are skipped; if you need one: stead set NAME")
+        command = format_project_command("set NAME", environment)
+        warn(f"{problem}, so these are skipped; if you need one: {command}")
         return keys
-    warn(f"{problem}; to remove one: stead set --unset NAME")
+    command = format_project_command("set --unset NAME", environment)
+    warn(f"{problem}; to remove one: {command}")
     return []
 
 
@@ -220,7 +225,9 @@ def collect_values(
     Return the plain values, the encoded secrets and the file's values, each by configuration key.
     The secrets include the file's nonempty values.
     """
-    plain_values, secret_values, prompted_keys = variables.classify_assignments(assignments)
+    plain_values, secret_values, prompted_keys = variables.classify_assignments(
+        assignments, environment
+    )
     for key in secret_values:
         warn(
             f"{key} is stored as a secret, but its value may be in your shell history; "
@@ -231,7 +238,7 @@ def collect_values(
         raise UsageError(
             "standard input",
             "can provide the value of only one secret",
-            next="stead set --from FILE",
+            next=format_project_command("set --from FILE", environment),
         )
     imported = read_env_file(file) if file is not None else {}
     if (
@@ -244,8 +251,13 @@ def collect_values(
             f"To use a different database, remove `database` from {PROJECT_FILE}"
         )
     secret_values |= {key: value for key, value in imported.items() if value}
+    empty_hint = (
+        f"for an empty value: {format_project_command('set KEY=', environment)}; "
+        f"to remove it: {format_project_command('set --unset KEY', environment)}"
+    )
     secret_values |= {
-        key: generate_secret(key) if generate else read_secret(key) for key in prompted_keys
+        key: generate_secret(key) if generate else read_secret(key, empty_hint)
+        for key in prompted_keys
     }
     variables.validate_values({**imported, **plain_values, **secret_values})
     encoded_secrets = {
@@ -289,10 +301,7 @@ def read_env_file(file: str) -> dict[str, str]:
     return values
 
 
-def read_secret(
-    key: str,
-    empty_hint: str = "for an empty value: stead set KEY=; to remove it: stead set --unset KEY",
-) -> str:
+def read_secret(key: str, empty_hint: str) -> str:
     data = (
         getpass(f"{key.removeprefix('env.')} (input hidden): ").encode()
         if is_interactive()

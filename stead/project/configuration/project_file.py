@@ -22,7 +22,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import Variant, read_variant, require_supported
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
-from stead.environments import PRODUCTION, find_overrides
+from stead.environments import PRODUCTION, find_overrides, format_project_command
 from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from stead.hosts.login import Login
@@ -184,11 +184,7 @@ class Project(Struct, frozen=True, kw_only=True):
 
     def format_command(self, arguments: str) -> str:
         """Format a `stead` command line that targets this environment."""
-        return (
-            f"stead {arguments}"
-            if self.environment == PRODUCTION
-            else f"stead {arguments} --env {self.environment}"
-        )
+        return format_project_command(arguments, self.environment)
 
 
 def derive_project_name(directory_name: str) -> str:

@@ -16,6 +16,7 @@ from hart.config import dotenv
 from hart.config.dotenv import LineProblem
 from hart.config.redacted import redact_url_passwords
 from hart.config.secret_names import is_secret
+from stead.environments import format_project_command
 from stead.hosts.plan_files import flatten
 from steadlib.errors import FormatError, LimitError, UsageError
 from supervisor.model.secrets.versions import KEPT_VALUES, VERSIONED_NAME
@@ -59,13 +60,13 @@ def to_config_key(name: str) -> str:
         raise UsageError(
             "a key of `stead set`",
             "may contain only letters, digits, _, - and .",
-            next="stead set KEY=VALUE",
+            next="correct the key, and repeat the command",
         )
     return f"env.{name}" if VARIABLE_NAME.fullmatch(name) else name
 
 
 def classify_assignments(
-    assignments: Sequence[str],
+    assignments: Sequence[str], environment: str
 ) -> tuple[dict[str, str], dict[str, str], list[str]]:
     """Split assignments into plain values, likely secrets, and keys without a value."""
     plain: dict[str, str] = {}
@@ -77,13 +78,13 @@ def classify_assignments(
             raise UsageError(
                 "PORT",
                 "is derived from the `port` setting, which the reverse proxy also uses",
-                next=f"stead set port={value or 'NUMBER'}",
+                next=format_project_command(f"set port={value or 'NUMBER'}", environment),
             )
         if not equals and bare_keys and not VARIABLE_NAME.fullmatch(name):
             raise UsageError(
                 bare_keys[-1].removeprefix("env."),
                 "is followed by a space instead of =",
-                next="stead set KEY=VALUE",
+                next=format_project_command("set KEY=VALUE", environment),
             )
         if not equals:
             bare_keys.append(to_config_key(name))

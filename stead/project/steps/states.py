@@ -157,5 +157,6 @@ def reject_outdated_settings(hosts: Hosts, checkout: Deployment, command: str) -
             PROJECT_FILE,
             f"would revert {', '.join(changed)}, because your checkout does not include the "
             f"settings that {source.by} deployed from {source.source}",
-            next=f"git pull; or, to apply your file anyway, add --force to stead {command}",
+            next="git pull; or, to apply your file anyway, add --force to "
+            f"{project.format_command(command)}",
         )

@@ -56,7 +56,7 @@ def advise_caller() -> Iterator[None]:
             error.next = LOGIN_ADVICE
         elif isinstance(error, DeniedError):
             error.cause, error.next = error.cause.replace("this host", "this machine"), LOGIN_ADVICE
-        elif error.next == "stead aws doctor":
+        elif "recovery" in error.data:  # The request got no response.
             error.next = "check this machine's network and AWS login, and repeat the command"
         raise
 

@@ -34,7 +34,7 @@ from stead.plan.backups import (
 from stead.plan.lines import PlanLine
 from stead.plan.placement import HostSetup, OwnStack
 from stead.plan.ring_state import RingState
-from stead.plan.text import show_plan_lines
+from stead.plan.text import build_json_rows, show_plan_lines
 from stead.targets.aws import hosts, stack_lines
 from stead.targets.aws.account import Account
 from stead.targets.aws.backup_key import provide_backup_key
@@ -124,7 +124,7 @@ class StackApply:
         self._prepare(outdated)
         if not any(role.hosts for role in self._settings.roles):
             self.finish()
-            result = {"fleet": fleet.name, "steps": [line.to_json_row() for line in planned]}
+            result = {"fleet": fleet.name, "steps": build_json_rows(planned)}
             message = "the fleet has no instances; its services follow the file once it has some"
             show_outcome(result, message, as_json=options.as_json)
             return 0

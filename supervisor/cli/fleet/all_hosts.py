@@ -22,7 +22,15 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from steadlib.cli.console import get_output_width, say, show_error, show_json, show_lines, warn
+from steadlib.cli.console import (
+    get_output_width,
+    hint_rewriters,
+    say,
+    show_error,
+    show_json,
+    show_lines,
+    warn,
+)
 from steadlib.cli.invocation import Client
 from steadlib.errors import (
     EXIT_DIFFERS,
@@ -286,8 +294,8 @@ def collect_result(
             show_error(error)
         entry: dict[str, object] = {
             "error": type(error).__name__,
-            "cause": error.describe(),
-            "next": error.next,
+            "cause": hint_rewriters.messages(error.describe()),
+            "next": hint_rewriters.messages(error.next),
         }
         return entry, error.exit_code
 

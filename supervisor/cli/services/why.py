@@ -10,10 +10,10 @@ from typing import Final
 import click
 
 from steadlib.cli import declare
-from steadlib.cli.console import get_output_width, show_json, show_lines, warn
+from steadlib.cli.console import get_output_width, show_json, show_lines, warn, wrap_output
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
-from steadlib.cli.text_layout import format_value, wrap
+from steadlib.cli.text_layout import format_value
 from steadlib.errors import ErrorCode, NotFoundError, SteadError
 from steadlib.limits import JOURNAL_MAX
 from steadlib.spelling import did_you_mean
@@ -109,7 +109,7 @@ def why(
         lines_shown = [
             wrapped_line
             for line in lines_shown
-            for wrapped_line in wrap(line, width, hang=CONTINUATION_INDENT)
+            for wrapped_line in wrap_output(line, width, hang=CONTINUATION_INDENT)
         ]
     show_lines(lines_shown)
 

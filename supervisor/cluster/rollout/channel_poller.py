@@ -296,7 +296,9 @@ class ChannelPoller(HostPart):
                     and error.error_code == ErrorCode.SIGNATURE_REQUIRED
                 ):
                     notice = describe_missing_delegation(self.host.ring, str(group))
-                    self._report_poll(service, str(notice), is_held_back=True)
+                    self._report_poll(
+                        service, str(notice), is_held_back=True, lacks_delegation=True
+                    )
                     return True
                 self._report_poll(
                     service,
@@ -324,8 +326,17 @@ class ChannelPoller(HostPart):
         """Publish the head of the channel that this member has handled."""
         service.published.set_channel_status(head=str(head or ""))
 
-    def _report_poll(self, service: Service, text: str, *, is_held_back: bool = False) -> None:
+    def _report_poll(
+        self,
+        service: Service,
+        text: str,
+        *,
+        is_held_back: bool = False,
+        lacks_delegation: bool = False,
+    ) -> None:
         """Show the result of a poll. If an update is held back, also publish the reason."""
-        service.published.set_channel_status(held=text if is_held_back else "")
+        service.published.set_channel_status(
+            held=text if is_held_back else "", lacks_delegation=lacks_delegation
+        )
         if service.records.set_update_message(text):
             self.host.changed.notify_all()

@@ -18,10 +18,11 @@ from steadlib.cli.console import (
     say,
     show_json,
     show_lines,
+    wrap_output,
 )
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
-from steadlib.cli.text_layout import format_value, wrap
+from steadlib.cli.text_layout import format_value
 from steadlib.errors import EXIT_DIFFERS
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.cli.options import choose_root, send
@@ -92,14 +93,14 @@ def format_finding(finding: HostFinding, width: int | None) -> list[str]:
     The fix is never wrapped, so that the user can copy it.
     """
     indent = " " * 6
-    lines = wrap(
+    lines = wrap_output(
         f"{finding.check}: {format_value(finding.description)}",
         width or UNLIMITED_WIDTH,
         indent=indent,
         hang=indent,
     )
     if finding.impact:
-        lines += wrap(
+        lines += wrap_output(
             f"why: {format_value(finding.impact)}",
             width or UNLIMITED_WIDTH,
             indent=indent,

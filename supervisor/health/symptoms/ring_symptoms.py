@@ -206,4 +206,5 @@ def _build_update_symptom(rollout: Rollout, observed: ObservedRollouts) -> Sympt
             since=round(rollout.ended_at or rollout.proposed_at),
         ),
         next_step=next_step,
+        blames_update=has_failed,
     )

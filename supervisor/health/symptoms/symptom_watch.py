@@ -174,8 +174,10 @@ def check_lock(host: HostPort) -> Iterator[Symptom]:
     notices_by_group = {RING_GROUP: lock_notices.list_ring_notices(host.ring)}
     for service in host.services.values():
         group = str(service.spec.service_group)
-        member = service.published.last_member
-        notices_by_group[group] = lock_notices.list_service_notices(host.ring, group, member)
+        published = service.published
+        notices_by_group[group] = lock_notices.list_service_notices(
+            host.ring, group, published.last_member, lacks_delegation=published.lacks_delegation
+        )
     for group, group_notices in notices_by_group.items():
         for notice in group_notices:
             yield Symptom(

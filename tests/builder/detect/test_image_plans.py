@@ -696,7 +696,9 @@ def test_the_advised_import_skips_example_credentials_and_development_settings(f
     unfit = "ALLOWED_HOSTS=localhost [::1]\nDEBUG=True\nSECRET_KEY=changeme\n"
     example, text = (f"{unfit}ALGORITHM=HS256\nAPI_KEY={key}" for key in ("sample", "real"))
     init_service({"env_file": ".env"}, {".env.example": example, file: text})
-    skipped = settings.skip_development_values(Path(), file, settings.read_env_file(file))
+    skipped = settings.skip_development_values(
+        Path(), file, settings.read_env_file(file), "production"
+    )
     expected = ["env.ALLOWED_HOSTS", "env.DEBUG", "env.SECRET_KEY"]
     assert skipped == (expected if file == ".env" else [])
     assert "SECRET_KEY" in capsys.readouterr().err
@@ -804,7 +806,7 @@ def test_the_advised_import_recognizes_a_renamed_example_and_placeholders() -> N
         "env.A_TOKEN": "CHANGE_ME",
         "env.SECRET_KEY": "abc",
     }
-    assert settings.skip_development_values(Path(), ".env", values) == list(values)
+    assert settings.skip_development_values(Path(), ".env", values, "production") == list(values)
 
 
 def test_the_advised_process_replaces_a_worker_with_its_own_image() -> None:

@@ -1,12 +1,19 @@
 """The value of `--env`, and the hints that repeat it."""
 
+import json
 import shlex
 
 import pytest
 
 from stead.cli.fleet_commands import CommandLine, is_local_command
 from stead.files.selector import Selector, repeat_in_hints
-from steadlib.cli.console import hint_rewriters, say, show_json, show_lines
+from stead.hosts.login import Login
+from stead.plan.lines import PlanLine, plan_risk
+from stead.plan.text import build_json_rows, show_plan_lines
+from steadlib.cli.console import hint_rewriters, say, show_fields, show_json, show_lines
+from supervisor.base.finding import FindingLevel, HostFinding
+from supervisor.features.doctor.cli import format_finding
+from supervisor.model.messages.config_view import KeyChange
 from tests.support.errors import raises_error
 
 STAGING = Selector.parse("staging")
@@ -98,3 +105,37 @@ def test_raw_output_is_never_rewritten(capsys):
     output = capsys.readouterr()
     assert "--env staging" in output.err
     assert "--env" not in output.out
+
+
+def test_a_plan_repeats_the_selector_in_its_advice_but_not_in_the_values(capsys):
+    repeat_in_hints(STAGING, has_raw_output=True)
+    lines = [
+        plan_risk("db", "stead lease recover db loses writes", "run stead apply --rebuild db"),
+        PlanLine("change", "web", "see stead why", changes=(KeyChange("a", "", "stead status"),)),
+    ]
+    show_plan_lines(lines)
+    for output in (capsys.readouterr().out, json.dumps(build_json_rows(lines))):
+        for command in ("lease recover db", "apply --rebuild db", "why"):
+            assert f"stead --env staging {command}" in output
+        assert "stead status" in output
+
+
+def test_a_hint_keeps_the_selector_wherever_a_line_is_wrapped(capsys, monkeypatch):
+    repeat_in_hints(STAGING)
+    monkeypatch.delenv("LINES", raising=False)
+    text = "the update is paused; to cancel it: stead rollout abort web"
+    finding = HostFinding(level=FindingLevel.BAD, check="rollout", description=text)
+    for width in range(20, 80):
+        monkeypatch.setenv("COLUMNS", str(width))
+        show_fields({"state": text}, as_json=False)
+        show_lines(format_finding(finding, width))
+        output = " ".join(capsys.readouterr().out.split())
+        assert output.count("stead --env staging rollout abort web") == 2, width
+
+
+@pytest.mark.parametrize(
+    ("hint", "host"), [("stead why web", "i-1"), ("stead --on i-2 why web", "i-2")]
+)
+def test_a_hint_from_an_aws_instance_gets_the_selector_and_one_host(hint, host):
+    command = Login("", "i-1", "", config_file="ssh_config").direct_here(hint)
+    assert STAGING.rewrite_hints(command) == f"stead --env staging --on {host} why web"

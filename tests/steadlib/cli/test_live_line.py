@@ -37,6 +37,17 @@ def until_shown(stream: io.StringIO, text: str) -> None:
     )
 
 
+def test_status_line_repeats_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    terminal = use_terminal(monkeypatch)
+    monkeypatch.setattr(console.hint_rewriters, "messages", lambda text: f"{text} --env staging")
+    line = LiveLine(lambda _: "paused: stead rollout resume web")
+    line.start()
+    try:
+        until_shown(terminal, "stead rollout resume web --env staging")
+    finally:
+        line.stop()
+
+
 def test_status_line_is_erased_before_a_message_is_printed(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = use_terminal(monkeypatch)
     line = LiveLine(lambda elapsed_s: f"build {elapsed_s} s")

@@ -253,7 +253,7 @@ def _classify(symptom: Symptom, service: str, project: ProjectView) -> CheckKind
         return CheckKind.BACKUP
     if symptom.kind is IncidentKind.JOB_FAILED:
         return CheckKind.JOB
-    if symptom.next_step == f"stead rollout rollback {project.service}.default":
+    if symptom.blames_update and service == project.service:
         return CheckKind.RELEASE
     if symptom.topic == BROKEN_TUNNEL_TOPIC:
         return CheckKind.TUNNEL

@@ -333,14 +333,15 @@ def build_group_down_symptom(
     last_change = max(failures, key=lambda failure: failure.changed_at, default=None)
     reachable_member = next((member for member in members if member.is_reachable), None)
     is_rolling_out = rollout_status in UNFINISHED_ROLLOUTS
-    if is_rolling_out:
-        command = f"stead rollout status {group}"
-    elif (
+    blames_update = (
         rollout_status == "done"
         and last_change is not None
-        and last_change.last_change
+        and bool(last_change.last_change)
         and now - last_change.changed_at < RECENT_S
-    ):
+    )
+    if is_rolling_out:
+        command = f"stead rollout status {group}"
+    elif blames_update:
         command = f"stead rollout rollback {group}"
     elif reachable_member is not None:
         command = f"stead --on {reachable_member.sys.hostname} why {reachable_member.group.service}"
@@ -358,6 +359,7 @@ def build_group_down_symptom(
             out_of_memory=any(failure.out_of_memory for failure in failures),
         ),
         next_step=command,
+        blames_update=blames_update,
         report_after_s=DOWN_IN_ROLLOUT_S if may_roll_back else GROUP_DOWN_DELAY_S,
     )
 

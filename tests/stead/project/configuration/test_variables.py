@@ -18,7 +18,7 @@ def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
         "db.pool=5",
         "STRIPE",
     ]
-    assert variables.classify_assignments(arguments) == (
+    assert variables.classify_assignments(arguments, "production") == (
         {"env.MAIL_FROM": "shop@example.org", "db.pool": "5"},
         {"env.API_TOKEN": "x", "env.QUEUE": "amqp://a:b@c/d"},
         ["env.STRIPE"],
@@ -29,7 +29,7 @@ def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
 def test_common_mistake_is_rejected(arguments: list[str]) -> None:
     """The mistakes are a space in place of "=", and setting PORT, which Stead manages."""
     with pytest.raises(UsageError, match=arguments[0].partition("=")[0]):
-        variables.classify_assignments(arguments)
+        variables.classify_assignments(arguments, "production")
 
 
 def test_changed_and_removed_keys_are_listed() -> None:

@@ -61,7 +61,7 @@ CLIENT_SYMPTOMS = [
     make_symptom(Kind.JOB_FAILED, "shop", "web2", process="digest"),
 ]
 BLAMED_RELEASE = make_symptom(
-    Kind.GROUP_DOWN, "shop", next_step="stead rollout rollback shop.default"
+    Kind.GROUP_DOWN, "shop", next_step="stead rollout rollback shop.default", blames_update=True
 )
 SHUT_DOWN = make_symptom(Kind.DEGRADED, "shop", topic="me@web1", report_after_s=600)
 # The kind of the cause, the start of its command, its symptom, and the consequences.
