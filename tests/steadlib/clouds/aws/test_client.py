@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from stead.targets.aws.account import advise_caller
 from steadlib.about import advise_extra
 from steadlib.clouds.aws import client
 from steadlib.clouds.aws.client import Aws, CallTarget
@@ -139,6 +140,9 @@ def test_unreachable_endpoint_suggests_aws_doctor(aws, monkeypatch):
     with pytest.raises(UnavailableError) as caught:
         run(lambda connection: connection.call("ec2", "DescribeInstances"))
     assert caught.value.next == "stead aws doctor"
+    with pytest.raises(UnavailableError) as advised, advise_caller():
+        raise caught.value
+    assert "this machine's network" in advised.value.next
 
 
 def test_missing_credentials_are_reported(aws, monkeypatch):

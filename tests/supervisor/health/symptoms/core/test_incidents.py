@@ -97,6 +97,7 @@ def test_suggested_command_depends_on_the_cause(
         census(member, member), jobs=[], rollout_statuses={"web.default": rollout}, now=1000.0
     )
     assert (str(symptom.kind), symptom.next_step) == ("group down", command)
+    assert symptom.blames_update == (command == "stead rollout rollback web.default")
 
 
 def test_members_with_the_same_failure_reason_are_grouped() -> None:
