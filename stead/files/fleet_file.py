@@ -489,9 +489,10 @@ def parse_services(
 ) -> tuple[DesiredHost, dict[str, ServiceEntry]]:
     """Return the specs and configurations as a host file has them, and each service's entry."""
     tables, spec_tables = {}, {}
+    known_keys = {*SPEC_KEYS, *PLACEMENT_KEYS} - {"private_network"}  # That follows from [fleet].
     for name, values in get_subtables(document, "service", source).items():
         tables[name] = Fields(values, f"{source} [service.{name}]")
-        require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS}, "spec-file.md")
+        require_known_keys(tables[name], known_keys, "spec-file.md")
         spec_tables[name] = {key: values[key] for key in values if key not in PLACEMENT_KEYS}
         if "plan" in values:
             spec_tables[name]["ident"] = str(

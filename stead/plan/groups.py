@@ -312,6 +312,8 @@ class GroupPlanner:
             action, reason = SPEC_LINES.get(reconcile(before, after).action, default)
             if action == "restart" and [change.key for change in changes] == ["ident"]:
                 reason = "its release differs; the hosts take turns"
+            if action == "change" and before.private_network != after.private_network:
+                reason = "its address changes; if that needs a restart, the hosts take turns"
             if leaves_group := before.service_group != after.service_group:
                 reason += f"; the configuration of {before.service_group} no longer applies"
             author, hosts = self._authors.get(name, ""), self._name_staying_hosts(name)

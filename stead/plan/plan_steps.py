@@ -76,12 +76,11 @@ class RestoreGroupFiles(Struct, frozen=True, kw_only=True):
     stamp: float
 
 
-class ConnectPrivateNetwork(Struct, frozen=True, kw_only=True):
-    """Link the hosts and move their traffic, so that a new service starts at its final address."""
+class LinkHosts(Struct, frozen=True, kw_only=True):
+    """Start the tunnels of the private network, and test them. The revision sends traffic there."""
 
     lines: tuple[PlanLine, ...]
     network: NetworkPlan
-    hosts_by_group: dict[str, set[str]]
 
 
 class CopyRingKeyToCloud(Struct, frozen=True, kw_only=True):
@@ -142,11 +141,17 @@ class RemoveSecretAccess(Struct, frozen=True, kw_only=True):
     secrets: SecretPlan
 
 
-class TrimPrivateNetwork(Struct, frozen=True, kw_only=True):
-    """Take unused hosts and groups out of the network, and report a link that is still broken."""
+class UnlinkHosts(Struct, frozen=True, kw_only=True):
+    """Unload the tunnels that no service uses any more."""
 
     lines: tuple[PlanLine, ...]
     network: NetworkPlan
+
+
+class ReportBrokenLink(Struct, frozen=True, kw_only=True):
+    """Fail the command, if it has applied the file although a link could not be repaired."""
+
+    lines: tuple[PlanLine, ...]
 
 
 class ExpelHosts(Struct, frozen=True, kw_only=True):
@@ -188,7 +193,7 @@ class VisitFromOutside(Struct, frozen=True, kw_only=True):
 
 SecretStep = StoreSecrets | GrantSecretAccess | RemoveSecretAccess
 CertificateStep = DiscardCertificates | ShareCertificate | SetCertificateAuthority
-LoginStep = ConnectPrivateNetwork | TrimPrivateNetwork | CopyRingKeyToCloud | ExpelHosts
+LoginStep = LinkHosts | UnlinkHosts | ReportBrokenLink | CopyRingKeyToCloud | ExpelHosts
 ShownStep = (
     TakeOverServices
     | SecretStep

@@ -251,22 +251,20 @@ def _plan_logins(inputs: PlanInputs, new: Declaration) -> tuple[list[Step], list
     first_steps: list[Step] = []
     last_steps: list[Step] = []
     state, logins = inputs.state, inputs.logins
-    if logins is None:
-        return first_steps, last_steps
     network_plan.check_names(new, inputs.fleet.source)
+    network_plan.require_newest_format(new, state)
+    if logins is None:
+        network_plan.refuse_unlinked_network(new, state, inputs.fleet.source)
+        return first_steps, last_steps
     usable = inputs.setup.member_ids.values()
     network = network_plan.plan_network(new, state, usable, logins.unlinked_hosts)
-    if lines := tuple(network_plan.list_lines(network, state)):
-        hosts_by_group = {
-            str(new.services[name].parse().service_group): hosts
-            for name, hosts in placement.place_services(new, state).items()
-        }
-        first_steps.append(
-            plan_steps.ConnectPrivateNetwork(
-                lines=lines, network=network, hosts_by_group=hosts_by_group
-            )
-        )
-        last_steps.append(plan_steps.TrimPrivateNetwork(lines=lines, network=network))
+    link_lines = tuple(network_plan.list_link_lines(network, state))
+    if link_lines:
+        first_steps.append(plan_steps.LinkHosts(lines=link_lines, network=network))
+    if lines := tuple(network_plan.list_removal_lines(network, state)):
+        last_steps.append(plan_steps.UnlinkHosts(lines=lines, network=network))
+    if network.broken:
+        last_steps.append(plan_steps.ReportBrokenLink(lines=link_lines))
     if logins.may_expel and (leaving := leaving_hosts.list_leaving_hosts(new, state)):
         lines = tuple(map(leaving_hosts.describe_removal, leaving))
         if inputs.fleet.aws_roles:

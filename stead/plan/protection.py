@@ -20,8 +20,7 @@ from supervisor.model.private_network import NETWORK_GROUP
 
 def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
     """Return the protection that a file asks for. `state` is None if there is no ring yet."""
-    has_only_ssh_hosts = bool(fleet.hosts) and fleet.ssh_hosts == list(fleet.hosts)
-    has_only_ssh_hosts = has_only_ssh_hosts and not fleet.aws_roles
+    has_only_ssh_hosts = _has_only_ssh_hosts(fleet)
     if state is not None and state.fleet.revision:
         is_default = state.fleet.declaration.protection.is_default
     else:
@@ -35,14 +34,19 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
         # A fleet that cannot have a tunnel may still isolate. One that has had a tunnel gets the
         # error below, and does not lose its encryption silently.
         private_network = isolate and (is_default or has_network or has_only_ssh_hosts)
-    if private_network and not has_only_ssh_hosts:
+    if private_network:
+        _require_logins(fleet)
+    return Protection(is_default=is_default, isolate=isolate, private_network=private_network)
+
+
+def _require_logins(fleet: FleetFile) -> None:
+    if not _has_only_ssh_hosts(fleet):
         raise FormatError(
             f"{fleet.source} [fleet]",
             "has a private network, which Stead sets up only if every host is listed as USER@HOST",
             next="list the hosts in that form, or set private-network = false if you trust their "
             "network",
         )
-    return Protection(is_default=is_default, isolate=isolate, private_network=private_network)
 
 
 def find_isolation_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
@@ -56,6 +60,10 @@ def find_isolation_lines(fleet: FleetFile, state: RingState) -> Iterator[Missing
             "isolation closes the ports of those without domains, binds or publish",
             alternative="isolate = false to keep them as they are",
         )
+
+
+def _has_only_ssh_hosts(fleet: FleetFile) -> bool:
+    return _is_on_ssh_hosts(fleet) and fleet.ssh_hosts == list(fleet.hosts)
 
 
 def _is_on_ssh_hosts(fleet: FleetFile) -> bool:

@@ -42,8 +42,8 @@ __all__ = [
 APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
 
 
-def build_unversioned_error(host: str) -> ConflictError:
-    cause = "runs a version of Stead that cannot give a secret a new value; nothing was changed"
+def build_format_error(host: str) -> ConflictError:
+    cause = "runs a version of Stead that cannot carry out this edit; nothing was changed"
     return ConflictError(host, cause, next="upgrade Stead on all hosts first")
 
 

@@ -8,8 +8,8 @@ them in memory, and the request to publish names them by their hashes.
 - A changed file is refused if the fleet, or a group that it changes, has changed since the client
   made its plan.
 - A dry run only checks the declaration and its size.
-- A client or a reachable member whose Stead is too old is refused. So is a new version of a secret
-  while a member could not follow it.
+- A client or a reachable member whose Stead is too old is refused. So is a revision whose format
+  a member could not read.
 
 The revision has a *step*, a rollout, for each group that changes, which the group's hosts carry
 out. They leave a *mark* with the revision's number in the group's rollout document.
@@ -50,7 +50,7 @@ from supervisor.fleet.messages import (
     APPLY_AGAIN,
     PublishFleet,
     StageConfigs,
-    build_unversioned_error,
+    build_format_error,
 )
 from supervisor.fleet.publication import Publication
 from supervisor.fleet.step_rollouts import StepRollouts
@@ -100,7 +100,7 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
     require_supported_members(host.records, host.ring.members.list_live_members())
     async with host.parts[Publisher].lock:
         view = read_view(host)
-        require_versioned_secrets(view, request.declaration)
+        require_readable_format(view, request.declaration)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
         if request.dry_run:
             revision = choose_revision(view, request.declaration)
@@ -123,14 +123,14 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
             raise FormatError("the depot's CA certificate", "is not in PEM format") from None
 
 
-def require_versioned_secrets(view: FleetView, declaration: Declaration) -> None:
-    """Refuse the first version of a secret while a member cannot read the format that has it."""
-    if view.document.format == FORMAT or not declaration.secret_versions:
+def require_readable_format(view: FleetView, declaration: Declaration) -> None:
+    """Refuse the first revision in the newest format while a member cannot read that."""
+    if view.document.format == FORMAT or not declaration.needs_third_format:
         return
     for member in view.hosts:
         report = read_report(view.host.records, bytes.fromhex(member.member_id))
         if member.is_reachable and report is not None and report.format < FORMAT:
-            raise build_unversioned_error(member.label)
+            raise build_format_error(member.label)
 
 
 async def publish(view: FleetView, request: PublishFleet) -> int:

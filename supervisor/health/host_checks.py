@@ -96,9 +96,7 @@ class HostChecks:
         if need is Need.FIREWALL:
             return list(protection_checks.check_firewall(host, self._list_services()))
         if need is Need.TUNNEL:
-            return list(
-                protection_checks.check_tunnel(host, self._declaration, self._list_services())
-            )
+            return self._check_tunnel()
         if need is Need.SITE:
             return await self._sites.check(requirement.group, requirement.topic)
         service = host.services.get(requirement.group.partition(".")[0])
@@ -111,6 +109,14 @@ class HostChecks:
         if need is Need.GUARDS:
             return await check_guards(host, service, self._successes)
         return list(self._check_running(need, service))
+
+    def _check_tunnel(self) -> list[Finding] | None:
+        services = self._list_services()
+        for service in services:
+            declared = self._declaration.services[service.name].parse()
+            if service.spec.private_network != declared.private_network:
+                return None  # Its rollout has yet to succeed, which the settings' check reports.
+        return list(protection_checks.check_tunnel(self._host, self._declaration, services))
 
     def _check_running(self, need: Need, service: Service) -> Iterable[Finding]:
         if need is Need.PROCESSES:

@@ -32,8 +32,13 @@ def check_tunnel(
     hosts_with_roles = [item.member_id for item in declaration.hosts.values() if item.roles]
     if hosts_with_roles == [host.sys.member_id] or not services:
         return  # No traffic leaves this host.
-    groups = (str(service.spec.service_group) for service in services)
-    if not all(host.census.network.get_address(group, host.sys.member_id) for group in groups):
+    addresses = (
+        host.census.network.get_address(
+            str(item.spec.service_group), host.sys.member_id, is_chosen=item.spec.private_network
+        )
+        for item in services
+    )
+    if not all(addresses):
         yield Finding(Kind.FAILED, "private-network is not in force", "", APPLY_AGAIN)
     elif not is_up(host.services.get(NETWORK_SERVICE)):
         text = "the tunnel of the private network is not running"

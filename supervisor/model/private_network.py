@@ -19,18 +19,25 @@ class PrivateNetwork(Struct, frozen=True, kw_only=True):
     """The private network as one host sees it. `range` is None if that host has no tunnel.
 
     `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the
-    hosts whose members of each group are reached at those addresses. `fleet_groups` are the
-    groups of a fleet's network, whose members leave the tunnel one at a time.
+    hosts whose members of each group are reached at those addresses. On the hosts in
+    `fleet_users`, each service's spec can choose its address, so that a rollout changes it.
     """
 
     range: IPv4Network | None = None
     port: int = DEFAULT_PORT
     addresses: Mapping[str, str] = field(default_factory=dict)
     users: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    fleet_groups: frozenset[str] = frozenset()
+    fleet_users: frozenset[str] = frozenset()
 
-    def get_address(self, group: str, member_id: str) -> str:
-        """Return a member's tunnel address, or "" if it is reached at its ring address."""
+    def get_address(self, group: str, member_id: str, *, is_chosen: bool | None = None) -> str:
+        """Return a member's tunnel address, or "" if it is reached at its ring address.
+
+        `is_chosen` says whether the member has chosen the tunnel. With None, its group decides.
+        """
+        if is_chosen is False:
+            return ""
+        if is_chosen and member_id in self.fleet_users:
+            return self.addresses[member_id]
         return self.addresses.get(member_id, "") if member_id in self.users.get(group, ()) else ""
 
 

@@ -183,20 +183,21 @@ class PublishedState:
             exports=exports,
             state=str(service.machine.state),
             is_inactive=True,
+            has_tunnel_address=spec.private_network,
             awaits_data=service.preparation.awaits_data,
             lacks_data=self._lacks_data,
             served_earlier=self.was_serving or service.has_served,
         )
 
-    def _has_tunnel_address(self, run: ServiceRun) -> bool:
-        host = self._service.host
-        network = host.tunnel.read_network()
-        if (
-            run.rendering is None
-            or str(self._service.spec.service_group) not in network.fleet_groups
-        ):
-            return False
-        return bool(run.rendering.context["sys"]["ip"] == network.addresses[host.sys.member_id])
+    def _has_tunnel_address(self, run: ServiceRun) -> bool | None:
+        """Follow the process, which may listen only on its present address until it restarts."""
+        host, is_chosen = self._service.host, self._service.spec.private_network
+        if run.rendering is None:
+            return is_chosen
+        network, member_id = host.tunnel.read_network(), host.sys.member_id
+        if run.rendering.context["sys"]["ip"] == network.addresses.get(member_id):
+            return True if member_id in network.fleet_users else None
+        return None if is_chosen is None else False
 
     def _find_package(self) -> InstalledPackage | None:
         """Return the release of the next start, without reading it again for every update."""

@@ -268,6 +268,7 @@ def export_service(
 ) -> dict[str, object]:
     roles = list(declaration.services[spec.name].roles)
     table = {**get_non_default_fields(spec), "roles": roles}
+    table.pop("private_network", None)  # It follows from [fleet].
     table |= export_site(spec, declaration, state)
     data = declaration.data.get(spec.name, DeclaredData())
     flags = {"disposable-data": data.is_disposable, "separate-data": data.is_separate}

@@ -26,7 +26,7 @@ VALUE_TYPES: Final[dict[str, Schema]] = {
     "seconds": {"type": ["number", "string"]},
     "duration": {"type": ["number", "string"]},
 }
-UNSETTABLE_KEYS: Final = ("name", "run_once")
+UNSETTABLE_KEYS: Final = ("name", "run_once", "private_network")
 
 
 def describe(schema: Schema, description: str) -> Schema:

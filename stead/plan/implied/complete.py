@@ -50,6 +50,7 @@ from stead.plan.implied.standbys import (
     refuse_missing_standbys,
 )
 from stead.plan.lines import PlanLine
+from stead.plan.network_plan import choose_addresses
 from stead.plan.protection import find_isolation_lines
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, InputError, SteadError
@@ -89,6 +90,7 @@ def complete_file(
             if not service.states_isolation
         }
     )
+    fleet = choose_addresses(fleet, state, is_on=layout.protection.private_network)
     fleet = keep_repeated_jobs(fleet, state)
     process_hosts = ProcessHosts(layout, state, hostnames or {})
     refusals: list[SteadError] = [] if is_rollback else list(process_hosts.find_unknown(fleet))

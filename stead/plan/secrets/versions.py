@@ -23,7 +23,7 @@ from stead.plan.present_secrets import find_present_version
 from stead.plan.secrets.inputs import Inputs, list_access
 from stead.plan.secrets.values import ValuePlanner
 from supervisor.fleet.core.document import FORMAT
-from supervisor.fleet.messages import build_unversioned_error
+from supervisor.fleet.messages import build_format_error
 from supervisor.model.secrets.versions import choose_next_version
 
 
@@ -62,7 +62,7 @@ def choose_secret_versions(inputs: Inputs, earlier_versions: Mapping[str, int]) 
     }
     fleet = replace(inputs.fleet, secrets=secrets)
     if state.fleet.format < FORMAT and any(key.version for key in fleet.secret_keys):
-        raise build_unversioned_error("the supervisor")  # It would drop the versions.
+        raise build_format_error("the supervisor")  # It would drop the versions.
     return fleet
 
 

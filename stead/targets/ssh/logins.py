@@ -27,10 +27,12 @@ class SshLogins:
 
     def run(self, step: plan_steps.LoginStep) -> None:
         match step:
-            case plan_steps.ConnectPrivateNetwork():
-                self._network.connect(step)
-            case plan_steps.TrimPrivateNetwork():
-                self._network.trim(step)
+            case plan_steps.LinkHosts():
+                self._network.link(step.network)
+            case plan_steps.UnlinkHosts():
+                self._network.unlink(step.network)
+            case plan_steps.ReportBrokenLink():
+                self._network.report_broken_link()
             case plan_steps.CopyRingKeyToCloud():
                 expulsion.update_key_copy(self._connections, self._key_copy)
             case plan_steps.ExpelHosts():

@@ -1,19 +1,14 @@
-"""Give a fleet's SSH hosts the private network that the file asks for.
+"""Link a fleet's SSH hosts with the private network's tunnels, and unlink them again.
 
-`connect` runs before the revision is published. It connects new hosts, adds new groups and moves
-the traffic, so that a new service has its final address from its first start. `trim` runs once
-the hosts follow the revision, and removes what no service uses any more. Both can be repeated.
-
-A network's *peers* are the hosts that have links to each other. A peer becomes a *user* once its
-links are tested, and then reaches the network's groups through the tunnel. The *contact* is the
-host that receives this command's requests, and *receivers* must get a new configuration before the
-command goes on.
+`link` runs before the revision is published, and `unlink` once the hosts follow it. Both can be
+repeated. Neither changes the address of a running service, unless its host joins a network that the
+service already uses elsewhere. stead/plan/network_plan.py has the rules.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -21,11 +16,10 @@ from stead.clones import get_deployer_name
 from stead.hosts import network_rules, tunnels
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.plan import network_plan
-from stead.plan.network_plan import NetworkPlan, get_network
-from stead.plan.plan_steps import ConnectPrivateNetwork, TrimPrivateNetwork
+from stead.plan.network_plan import NetworkPlan, get_network, list_default_groups
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.setup import Setup
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
@@ -33,7 +27,7 @@ from supervisor.features.private_network.rules import Link, NetworkConfig
 from supervisor.model.private_network import FLEET_NETWORK
 
 RESTART_TIMEOUT_S: Final = 180.0  # The time for each host, because they restart in turns.
-QUIET_S: Final = 2.0  # Clients learn within this time that the last member has moved.
+QUIET_S: Final = 2.0  # Clients learn the last member's new address within this time.
 POLL_S: Final = 0.5
 
 
@@ -48,24 +42,25 @@ class SshNetwork:
         self._entries = {member_id: entry for entry, member_id in member_ids.items()}
         self._broken_link: UnavailableError | None = None
 
-    def connect(self, step: ConnectPrivateNetwork) -> None:
-        plan = step.network
-        # Joining hosts are about to become users. Broken ones are users without a working link.
-        if plan.joining or plan.broken:
-            self._link_hosts()
+    def link(self, plan: NetworkPlan) -> None:
+        self._test_links(plan)
         if plan.joining:
-            self._admit(plan)
-        elif plan.added_groups:
-            receivers = set[str]().union(*(step.hosts_by_group[name] for name in plan.added_groups))
-            self._move(plan, users=get_network(self._read_config()).users, receivers=receivers)
-        elif plan.is_turned_off:
-            say("moving traffic out of the private network")
-            self._move(plan, users=(), receivers=self._entries)
+            config = self._read_config()
+            network = get_network(config)
+            users, groups = plan.joining.union(network.users), list_default_groups(network)
+            admitted = network_rules.with_users(config, FLEET_NETWORK, users, groups)
+            self._build_writer(self._entries).write(config, admitted)
 
-    def trim(self, step: TrimPrivateNetwork) -> None:
-        plan = step.network
-        if plan.leaving or plan.removed_groups or plan.idle:
-            self._remove_unused(plan)
+    def unlink(self, plan: NetworkPlan) -> None:
+        config = self._read_config()
+        remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
+        if plan.leaving and FLEET_NETWORK not in remaining.networks:
+            self._await_clients()
+        unused = plan.leaving | plan.idle
+        self._build_writer(unused).write(config, remaining)
+        self._unload_tunnels(unused, remaining)
+
+    def report_broken_link(self) -> None:
         if self._broken_link is not None:
             self._broken_link.cause += "; the rest of the file was applied"
             raise self._broken_link
@@ -88,7 +83,7 @@ class SshNetwork:
         )
 
     def list_unlinked_hosts(self, state: RingState) -> list[str]:
-        """Return the users that the contact does not reach. Asking all hosts would need logins."""
+        """Return the users that the responding host does not reach. Others would need logins."""
         contact, users = (
             self._connections.open_contact(),
             get_network(network_plan.read_config(state)).users,
@@ -110,7 +105,7 @@ class SshNetwork:
         installed = self._setup.surveys[entry].system.program_idents
         tunnels.load_service(host, installed, self._setup.fleet.source)
 
-    def _link_hosts(self) -> None:
+    def _test_links(self, plan: NetworkPlan) -> None:
         """Test the links of all hosts. A broken link that is already in use holds up no edit."""
         config, writer = self._read_config(), self._build_writer(self._entries)
         tunnels.check_range(config, self._connections.open_contact().label)
@@ -122,86 +117,36 @@ class SshNetwork:
                 f"{error.next}, and apply the file again; or set private-network = false in "
                 "[fleet] on a network that you trust"
             )
-            if not test.is_in_use:
-                error.cause += "; no traffic was moved, and nothing was published"
+            if plan.gains_traffic or not test.is_in_use:
+                error.cause += "; nothing was published"
                 raise error
             warn(str(error))
             self._broken_link = error
 
-    def _admit(self, plan: NetworkPlan) -> None:
-        """Make the joining hosts users, which restarts their services with new addresses."""
-        state, joining = self._read_state(), plan.joining
-        users = set(get_network(network_plan.read_config(state)).users)
-        serving = [state.get_group(group).serving for group in sorted(plan.groups)]
-        if any(member in joining for members in serving for member in members):
-            say("moving traffic into the private network")
-        # A part of each group moves first, so that the rest serves while that part restarts.
-        if first := network_plan.choose_first_movers(joining, serving):
-            self._move(plan, users | first, self._entries)
-        self._move(plan, users.union(joining), self._entries)
-
-    def _move(self, plan: NetworkPlan, users: Collection[str], receivers: Iterable[str]) -> None:
-        """Set the users, add the new groups, and wait for the services that get new addresses."""
-        before = self._read_state()
-        config = network_plan.read_config(before)
-        if FLEET_NETWORK not in config.networks:
-            return  # No host could be set up.
-        groups = sorted(plan.groups.union(get_network(config).groups))
-        moved = network_rules.with_users(config, FLEET_NETWORK, users, groups)
-        self._build_writer(receivers).write(config, moved)
-        self._await_restarts(plan, before, config, moved)
-
-    @show_still_running("the move of the traffic")
-    def _await_restarts(
-        self, plan: NetworkPlan, before: RingState, old: NetworkConfig, new: NetworkConfig
-    ) -> None:
-        """Wait until the members that were serving have restarted with their new addresses.
-
-        The others are ignored, because a broken service must not delay the apply that repairs it.
-        """
-        serving = {
-            group: self._entries.keys() & before.get_group(group).serving
-            for group in get_network(new).groups
-        }
-        # An interrupted command may have left services that still need the tunnel.
-        if not (plan.is_turned_off or network_plan.has_movers(serving, old, new)):
-            return
-        hosts = self._open(set[str]().union(*serving.values()))
-        busy_at = time.monotonic()
+    @show_still_running("the services that leave the private network")
+    def _await_clients(self) -> None:
+        """Wait until the clients have restarted with their servers' ring addresses."""
+        hosts, busy_at = self._open(self._entries), time.monotonic()
         for _ in poll_until(busy_at + RESTART_TIMEOUT_S * len(hosts), POLL_S):
             map_concurrently(hosts, HostConnection.refresh_services)
-            moving = [
+            waiting = [
                 (self._entries[host.member_id], row)
                 for host in hosts
                 for row in host.services.values()
-                if host.member_id in serving.get(row.group or "", ())
-                and network_plan.is_moving(row, host.member_id, new)
+                if network_plan.awaits_new_addresses(row)
             ]
-            if moving:
+            if waiting:
                 busy_at = time.monotonic()
             elif time.monotonic() - busy_at >= QUIET_S:
                 return
-        for entry, row in moving:  # The time is up. Report the first service that is still moving.
+        for entry, row in waiting:  # The time is up. Report the first service.
             raise ServiceError(
                 f"{row.service} on {entry}",
-                f"has not switched to its new addresses: {row.because}; nothing was published",
+                f"has not restarted, so the tunnels stay loaded: {row.because}",
                 next=f"stead --on {entry} why {row.service}; then apply the file again",
             )
 
-    def _remove_unused(self, plan: NetworkPlan) -> None:
-        """Take unneeded hosts and groups out of the network, and unload those hosts' tunnels."""
-        config = self._read_config()
-        remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
-        if FLEET_NETWORK in remaining.networks:
-            users = get_network(remaining).users
-            remaining = network_rules.with_users(
-                remaining, FLEET_NETWORK, users, sorted(plan.groups)
-            )
-        # Leaving hosts are peers that the file no longer needs. Idle ones run a tunnel without a
-        # network.
-        unused = plan.leaving | plan.idle
-        writer = self._build_writer(unused)
-        writer.write(config, remaining)
+    def _unload_tunnels(self, unused: frozenset[str], remaining: NetworkConfig) -> None:
         entries = self._connections.former_members | self._entries
         state = self._read_state()
 

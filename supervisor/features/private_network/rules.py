@@ -5,8 +5,9 @@ assigns the keys and addresses, so that only operators can change them in a lock
 
 Members always publish their ring address. A host replaces that address in its own census, and only
 if it shares a network with the member's host. Hosts without a tunnel therefore keep working.
-When a fleet's traffic leaves the tunnel, each member keeps its tunnel address until it has
-restarted or been reconfigured, because it may listen only there.
+
+In a fleet, a service's spec says whether it uses the tunnel, and each member publishes which of the
+two addresses its process has. The traffic thus enters and leaves the tunnel with a rollout.
 
 This module performs no I/O.
 """
@@ -50,7 +51,8 @@ class Network(Struct, frozen=True):
     """A set of hosts, `peers`, that are connected to each other.
 
     The `users` reach each other's members of `groups` through the tunnel. A host becomes a user
-    after its links have been tested.
+    after its links have been tested. A fleet has `groups` only if Stead 0.5.0 has created its
+    network, and a service's spec overrides them.
     """
 
     peers: tuple[str, ...] = ()
@@ -117,12 +119,13 @@ def read_private_network(table: Mapping[str, object], member_id: str) -> Private
     for peer in addresses:
         bytes.fromhex(peer)  # This validates the member ID.
     fleet = config.networks.get(FLEET_NETWORK, Network())
+    fleet_users = frozenset(config.hosts).intersection(fleet.peers, fleet.users)
     return PrivateNetwork(
         range=tunnel_range,
         port=config.port,
         addresses=addresses,
         users=users,
-        fleet_groups=frozenset(fleet.groups if member_id in fleet.peers else ()),
+        fleet_users=fleet_users if member_id in fleet_users else frozenset(),
     )
 
 
@@ -150,7 +153,7 @@ def list_broken_links(
     network: PrivateNetwork, status: TunnelStatus, live_peers: Collection[str]
 ) -> list[str]:
     """Return the live hosts to which this host would send traffic, but whose link is not up."""
-    users = frozenset[str]().union(*network.users.values())
+    users = network.fleet_users.union(*network.users.values())
     return sorted(
         peer
         for peer in users.intersection(live_peers)

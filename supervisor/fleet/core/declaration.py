@@ -207,6 +207,16 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
 
+    @property
+    def chooses_addresses(self) -> bool:
+        """Whether a spec says if its service uses the private network."""
+        return any(item.parse().private_network is not None for item in self.services.values())
+
+    @property
+    def needs_third_format(self) -> bool:
+        """Whether Stead 0.5.0 would misread it."""
+        return bool(self.secret_versions) or self.chooses_addresses
+
     def list_groups(self) -> list[str]:
         """Return the groups of the services, and those that the file only configures."""
         groups = {str(service.parse().service_group) for service in self.services.values()}

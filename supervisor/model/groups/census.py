@@ -188,8 +188,8 @@ class GroupMember:
     binds: tuple[str, ...] = ()
     receives_routes: bool = False  # True for a reverse proxy.
     exposure: Exposure | None = None  # The closed ports of an isolated service.
-    # True if it belongs to a fleet, and its process has the tunnel address as `sys.ip`.
-    has_tunnel_address: bool = False
+    # Whether a fleet's member has the tunnel address as `sys.ip`. With None, its group decides.
+    has_tunnel_address: bool | None = None
     # The host's own `sys.ip`, if `with_service_address` has replaced it. It is never published.
     advertised_ip: str = field(default="", compare=False)
     # The releases in the group's history that are not installed on the host.
@@ -251,12 +251,10 @@ class GroupMember:
 
 def with_service_address(member: GroupMember, network: PrivateNetwork) -> GroupMember:
     """Return the member with its tunnel address as `sys.ip`, if this host uses that address."""
-    address = ""
-    if member.has_tunnel_address and str(member.group) in network.fleet_groups:
-        address = network.addresses.get(member.sys.member_id, "")
-    elif network.users:
-        address = network.get_address(str(member.group), member.sys.member_id)
-    if address:
+    if network.range is None:
+        return member
+    group, member_id = str(member.group), member.sys.member_id
+    if address := network.get_address(group, member_id, is_chosen=member.has_tunnel_address):
         return replace(member, sys=replace(member.sys, ip=address), advertised_ip=member.sys.ip)
     return member
 

@@ -215,8 +215,8 @@ def _encode_turn(member: GroupMember) -> dict[str, object]:
         values["lacks_data"] = True
     if member.served_earlier:
         values["served"] = True
-    if member.has_tunnel_address:
-        values["in_tunnel"] = True
+    if member.has_tunnel_address is not None:
+        values["in_tunnel"] = member.has_tunnel_address
     return values
 
 
@@ -304,7 +304,7 @@ def parse_service_fact(record: Record, presence: MemberHealth = MemberHealth.ALI
         awaits_data=fact.table.get("awaits_data") is True,
         lacks_data=fact.table.get("lacks_data") is True,
         served_earlier=fact.table.get("served") is True,
-        has_tunnel_address=fact.table.get("in_tunnel") is True,
+        has_tunnel_address=fact.table["in_tunnel"] is True if "in_tunnel" in fact.table else None,
         is_inactive=is_inactive,
         is_restarting=fact.table.get("restarting") is True,
         config_report=ConfigReport(

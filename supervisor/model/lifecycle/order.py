@@ -56,7 +56,8 @@ class DependencyState(Struct, frozen=True, kw_only=True):
 def uses_tunnel(spec: ServiceSpec, network: PrivateNetwork) -> bool:
     """Return whether the service's group, or a group that it binds to, has tunnel addresses."""
     groups = (str(spec.service_group), *(bind.group for bind in spec.binds))
-    return spec.name != NETWORK_SERVICE and not network.users.keys().isdisjoint(groups)
+    has_addresses = bool(spec.private_network) or not network.users.keys().isdisjoint(groups)
+    return spec.name != NETWORK_SERVICE and has_addresses
 
 
 def describe_unmet_dependency(

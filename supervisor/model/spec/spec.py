@@ -344,6 +344,10 @@ class ServiceSpec:
         "SERVICE.GROUP",
         default="only binds and routes",
     )
+    private_network: bool | None = Setting("private_network", FLAG, None, LIVE, None).with_help(
+        "Whether a fleet's service has its tunnel address as `sys.ip`. `stead apply` sets it",
+        default="from the private network's configuration",
+    )
     aws_role: str = Setting(
         "aws_role", ROLE, "", RESTART, Section.ISOLATION, in_status=True, in_project=True
     ).with_help(

@@ -195,6 +195,7 @@ def build_own_member(
         followed_channel=spec.channel if is_rolling else "",
         policy=spec.policy if is_rolling else None,
         web=build_web_table(spec, prepared, cfg),
+        has_tunnel_address=spec.private_network,
     )
 
 

@@ -145,7 +145,7 @@ class ServiceConfiguration:
         spec, group = service.spec, service.spec.service_group
         unmet_dependency = (
             order.describe_unmet_dependency(spec, service.dependency_states)
-            if spec.after or spec.requires_ready or census.network.users
+            if spec.after or spec.requires_ready or census.network.range is not None
             else None
         )
         # `pin` is the configuration version that a rollout has selected, if any.
@@ -173,7 +173,9 @@ class ServiceConfiguration:
             files=host.group_files.records(group),
             unmet_dependency=unmet_dependency,
             routes=routes,
-            address=census.network.get_address(str(group), member_id),
+            address=census.network.get_address(
+                str(group), member_id, is_chosen=spec.private_network
+            ),
         )
         self._snapshot = current
         return previous, current

@@ -103,6 +103,11 @@ async def run_hook(*arguments: Any, **options: Any) -> Any:
 async def try_connection(address: str, port: int) -> OSError | None:
     """Simulated services have no sockets. They accept what `fleet.closed_ports` does not drop."""
     client = get_loop().machine
+    tunnel_addresses = client.internals.census.network.addresses
+    tunnel_keys = [key for key, other in tunnel_addresses.items() if other == address]
+    if tunnel_keys:
+        member = client.internals.ring.members.get(bytes.fromhex(tunnel_keys[0]))
+        address = member.announcement.host
     server = next(host for host in client.fleet.hosts if host.address[0] == address)
     is_dropped = server is not client and (server.name, port) in client.fleet.closed_ports
     return TimeoutError() if is_dropped else None
