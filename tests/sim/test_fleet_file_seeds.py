@@ -28,9 +28,10 @@ PLANTED_BUGS = {
 
 # The keys that no generated file has.
 OMITTED_KEYS = {
-    "run_once",  # A file cannot set it.
+    *("run_once", "private_network"),  # A file cannot set these.
+    "private-network",  # Only the seeds that kill the command after each step set it.
     # These need a real kernel, or files beside the fleet file.
-    *("private-network", "config_from", "certificates-trust"),
+    *("config_from", "certificates-trust"),
     # These need a real endpoint, or have their own simulations.
     *("load_balancers", "alarms", "error_counter"),
     # The command resolves these before it plans, so no supervisor sees them.

@@ -21,7 +21,7 @@ from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import list_pinned
 from stead.plan.secrets.actions import Planned, RemoveHosts
 from stead.plan.secrets.inputs import GroupAccess, Inputs
-from stead.plan.secrets.new_readers import find_reader_of_all
+from stead.plan.secrets.new_readers import find_reader_of_all, is_left_behind
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.planning_messages import SecretFacts
@@ -45,6 +45,7 @@ def describe_readers(
     secrets: dict[str, SecretFacts] = {}
     for key, secret in access.facts.secrets.items():
         can_be_shared = any(map(inputs.state.is_reachable, secret.readers))
+        can_be_shared = can_be_shared and not is_left_behind(inputs, access.group, key, secret)
         if key in replaced_keys:
             secrets[key] = replace(secret, readers=sorted(access.list_first_readers()))
         elif can_be_shared and not secret.is_restricted:

@@ -25,6 +25,7 @@ from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.restrictions import is_certificate_secret
+from supervisor.model.secrets.versions import split_name
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 
@@ -38,6 +39,7 @@ def plan_new_readers(
         for key, secret in access.facts.secrets.items()
         if key not in replaced_keys
         and _follows_roles(access, key, secret)
+        and not is_left_behind(inputs, access.group, key, secret)
         and _list_lacking(access, wanted, secret)
     }
     readable = {
@@ -56,6 +58,15 @@ def plan_new_readers(
         _plan_role_keys(inputs, access, readable),
     ]
     return combine(parts)
+
+
+def is_left_behind(inputs: Inputs, group: str, key: str, secret: SecretFacts) -> bool:
+    """Return whether a replaced value has only former readers, which this command cannot ask."""
+    old = inputs.state.fleet.declaration
+    name, version = split_name(key)
+    is_replaced = version < old.get_secret_version(group, name)
+    can_ask = inputs.state.facts.is_locked or any(item in inputs.sockets for item in secret.readers)
+    return is_replaced and set(old.former_hosts).issuperset(secret.readers) and not can_ask
 
 
 def _is_lost_certificate(

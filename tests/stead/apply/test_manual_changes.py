@@ -167,4 +167,8 @@ def test_a_killed_rotation_leaves_no_key_behind(fleet, people, monkeypatch, is_l
     monkeypatch.setattr(Ring, "send", send_and_die)
     apply(fleet, text, "--yes", "--rotate", "s", code=130)
     fleet.wait(90)
+    assert get_password(fleet) == before  # Only a revision puts a value in force.
+    monkeypatch.setattr(Ring, "send", send)
+    apply(fleet, text, "--dry-run")
+    apply(fleet, text, "--yes", "--rotate", "s")
     assert get_password(fleet) != before

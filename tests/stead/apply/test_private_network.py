@@ -72,7 +72,7 @@ def observe(fleet, logins):
     return (
         {item.process("shop").config["release"].split("/")[2] for item in fleet.hosts},
         logins.list_accepted() | logins.list_used(),
-        list_tunnel_members(fleet),
+        list_tunnel_members(fleet.hosts[0]),
         {domain for route in get_proxy_routes(host, host.census) for domain in route.domains},
     )
 
@@ -89,10 +89,12 @@ def test_the_hosts_finish_or_undo_four_edits_without_the_command(
     before = observe(fleet, logins)
     outages = []
     fleet.on_stop.append(
-        lambda stopped: outages.append(fleet.now)
-        if stopped.service == "shop"
-        and not any(host.serves("shop") for host in fleet.hosts if host.name != stopped.host)
-        else None
+        lambda stopped: (
+            outages.append(fleet.now)
+            if stopped.service == "shop"
+            and not any(host.serves("shop") for host in fleet.hosts if host.name != stopped.host)
+            else None
+        )
     )
     edited = write_file(is_private=True, release=release, domains=("shop.test", "new.test"))
 
@@ -132,10 +134,10 @@ def test_a_failed_change_keeps_the_traffic_in_the_tunnel(fleet):
     refuse(fleet, write_file(is_private=False), 6)
 
     apply(fleet, write_file(is_private=False, release=BAD_RELEASE), "--yes", code=11)
-    assert list_tunnel_members(fleet) == ALL_MEMBERS
+    assert list_tunnel_members(fleet.hosts[0]) == ALL_MEMBERS
 
     apply(fleet, write_file(is_private=False, release=2))
-    assert list_tunnel_members(fleet) == set()
+    assert list_tunnel_members(fleet.hosts[0]) == set()
     assert list_server_addresses(fleet) == {fleet.hosts[0].address[0]}
     assert not any(host.process(NETWORK_SERVICE) for host in fleet.hosts)
     apply(fleet, write_file(is_private=False, release=2), "--dry-run")
@@ -150,13 +152,13 @@ def test_a_network_that_lists_its_groups_stays_until_it_is_turned_off(fleet, mon
         patch.setattr("stead.plan.implied.complete.choose_addresses", lambda file, *_, **__: file)
         apply(fleet, write_file(is_private=True), "--yes")
     assert read_document(fleet.hosts[0].internals.records).format == UNVERSIONED_FORMAT
-    assert list_tunnel_members(fleet) == ALL_MEMBERS
+    assert list_tunnel_members(fleet.hosts[0]) == ALL_MEMBERS
     apply(fleet, write_file(is_private=True), "--dry-run")
 
     interrupt(fleet, monkeypatch, write_file(is_private=False), is_published=True)
     fleet.wait(200)
 
-    assert list_tunnel_members(fleet) == set()
+    assert list_tunnel_members(fleet.hosts[0]) == set()
     assert list_server_addresses(fleet) == {fleet.hosts[0].address[0]}
     assert list(plan(fleet, write_file(is_private=False))) == ["stop the private network"]
     apply(fleet, write_file(is_private=False))

@@ -103,10 +103,12 @@ def test_nothing_reboots_without_a_window(fleet):
     assert count_reboots(fleet) == [0, 0, 0]
 
 
-def test_one_of_two_electors_does_not_reboot(fleet):
+def test_two_electors_keep_a_leader_while_they_reboot(fleet):
     start(fleet, count=2)
-    wait_until(fleet, 10)
-    assert count_reboots(fleet) == [0, 0]
+    checker = LeaderChecker(fleet)
+    wait_until(fleet, 15)
+    assert count_reboots(fleet) == [1, 1]
+    assert checker.longest_gap_s <= 3
 
 
 def test_a_freeze_postpones_the_reboots(fleet):

@@ -1,4 +1,4 @@
-"""How a fleet's private network is compared with its declaration, and how its traffic moves."""
+"""How a fleet's private network is compared with its declaration, and which hosts it links."""
 
 import pytest
 from msgspec import to_builtins
@@ -7,13 +7,12 @@ from msgspec.structs import replace
 from hart.toml import dumps
 from stead.hosts import network_rules
 from stead.plan import network_plan
-from stead.plan.network_plan import NetworkPlan, choose_first_movers, list_lines, plan_network
+from stead.plan.network_plan import NetworkPlan, plan_network
 from stead.project.configuration.project_file import NAME_PATTERN
-from steadlib.errors import FormatError
+from steadlib.errors import ConflictError, FormatError
 from supervisor.features.private_network.rules import NetworkConfig, TunnelStatus
 from supervisor.fleet.core.declaration import ConfigScope, DeclaredService, Protection
 from supervisor.fleet.planning_messages import GroupFacts
-from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP
 from tests.support.fleet.ring_states import MEMBER_IDS, build_state
 
@@ -36,6 +35,13 @@ def build_ring(config, serving=BOTH):
     return build_state({NETWORK_GROUP: facts})
 
 
+def list_lines(plan, state):
+    return [
+        *network_plan.list_link_lines(plan, state),
+        *network_plan.list_removal_lines(plan, state),
+    ]
+
+
 def test_no_project_can_have_the_name_of_the_network():
     assert not NAME_PATTERN.fullmatch(FLEET_NETWORK)
 
@@ -49,17 +55,17 @@ def test_no_project_can_have_the_name_of_the_network():
     ],
 )
 def test_a_network_that_matches_the_file_has_no_steps(declaration, state):
-    assert not list(list_lines(plan_network(declaration, state, BOTH, ()), state))
+    assert not list_lines(plan_network(declaration, state, BOTH, ()), state)
 
 
-def test_a_new_network_gets_all_usable_hosts_and_groups():
+def test_a_new_network_gets_all_usable_hosts():
     plan = plan_network(ON, build_state(), [WEB], ())
-    assert plan == NetworkPlan(groups=API, added_groups=API, joining=frozenset({WEB}))
+    assert plan == NetworkPlan(joining=frozenset({WEB}))
 
 
 def test_an_unreachable_host_keeps_its_place_until_it_leaves_the_file():
     state = build_ring(build_config(BOTH), serving=[WEB])
-    assert plan_network(ON, state, [WEB], [DB]) == NetworkPlan(groups=API)
+    assert plan_network(ON, state, [WEB], [DB]) == NetworkPlan()
     smaller = replace(ON, hosts={"me@web": ON.hosts["me@web"]})
     assert plan_network(smaller, state, [WEB], [DB]).leaving == {DB}
 
@@ -69,17 +75,13 @@ def test_a_stopped_tunnel_or_a_broken_link_is_repaired(serving, unlinked):
     assert plan_network(ON, build_ring(build_config(BOTH), serving), BOTH, unlinked).broken == {DB}
 
 
-def test_the_groups_follow_the_file():
-    plan = plan_network(ON, build_ring(build_config(BOTH, groups=["old.default"])), BOTH, ())
-    assert (plan.added_groups, plan.removed_groups) == (API, {"old.default"})
-
-
-@pytest.mark.parametrize("users", [BOTH, ()])
-def test_turning_the_network_off_needs_confirmation_also_after_an_interruption(users):
-    state = build_ring(build_config(users))
+@pytest.mark.parametrize("old", [ON, OFF])
+def test_only_the_edit_that_turns_the_network_off_needs_confirmation(old):
+    state = build_ring(build_config(BOTH))
+    state.fleet.declaration = old
     plan = plan_network(OFF, state, BOTH, ())
-    assert (plan.is_turned_off, plan.leaving) == (True, {*BOTH})
-    assert [step.is_removal for step in list_lines(plan, state)] == [True]
+    assert plan.leaving == {*BOTH}
+    assert [line.is_removal for line in list_lines(plan, state)] == [old is ON]
 
 
 def test_a_tunnel_without_a_network_is_unloaded():
@@ -95,25 +97,18 @@ def test_the_file_must_not_configure_the_tunnel():
 
 
 @pytest.mark.parametrize(
-    ("joining", "groups", "first"),
-    [
-        ("abc", ["abc", "abc"], "a"),
-        ("abcd", ["ab", "cd", "ac"], "ad"),
-        ("ab", ["a", "b"], ""),
-        ("bc", ["abc"], ""),  # The member a has moved already.
-    ],
+    ("users", "groups", "gains_traffic"), [(BOTH, API, False), (BOTH, (), True), ((), API, True)]
 )
-def test_a_part_of_each_group_moves_first(joining, groups, first):
-    assert choose_first_movers(set(joining), groups) == set(first)
+def test_the_links_are_tested_before_running_services_take_them(users, groups, gains_traffic):
+    config = dumps(to_builtins(build_config(users, groups=groups)))
+    tunnels = GroupFacts(members=list(BOTH), serving=list(BOTH), config=config)
+    api = GroupFacts(members=[WEB], spec='ident = "acme/api"')
+    state = build_state({NETWORK_GROUP: tunnels, "api.default": api})
+    plan = plan_network(ON, state, BOTH, ())
+    assert (plan.gains_traffic, bool(list_lines(plan, state))) == (gains_traffic, gains_traffic)
 
 
-@pytest.mark.parametrize(
-    "change", [{"address": "192.0.2.1"}, {"ready": False}, {"awaits_restart": True}]
-)
-def test_a_service_has_moved_when_it_serves_with_all_new_addresses(change):
-    config = build_config(BOTH)
-    address = config.hosts[WEB].address
-    row = ServiceRow(service="api", group="api.default", state="ready", ready=True, address=address)
-    assert not network_plan.is_moving(row, WEB, config)
-    assert network_plan.is_moving(row, WEB, build_config(()))
-    assert network_plan.is_moving(replace(row, **change), WEB, config)
+def test_only_a_command_with_logins_turns_the_network_on():
+    network_plan.refuse_unlinked_network(ON, build_ring(build_config(BOTH)), "fleet.toml")
+    with pytest.raises(ConflictError):
+        network_plan.refuse_unlinked_network(ON, build_state(), "fleet.toml")

@@ -63,11 +63,23 @@ def test_tunnel_is_used_only_between_users_and_for_listed_groups() -> None:
     assert list_tunnel_addresses(build_table(IDS), {}) == []
 
 
-@pytest.mark.parametrize(("name", "expected"), [(FLEET_NETWORK, ADDRESSES[1:2]), ("web", [])])
-def test_a_member_of_a_fleet_keeps_its_tunnel_address_until_it_has_switched(name, expected) -> None:
+@pytest.mark.parametrize(
+    ("name", "users", "groups", "has_tunnel_address", "expected"),
+    [
+        (FLEET_NETWORK, IDS, [], True, ADDRESSES[1:2]),
+        (FLEET_NETWORK, IDS, ["web.default"], False, ADDRESSES[2:]),
+        (FLEET_NETWORK, IDS[1:], [], True, []),  # The links of this host are untested.
+        (FLEET_NETWORK, IDS[:1], [], True, []),  # So are those of the member's host.
+        ("web", IDS, [], True, []),
+    ],
+)
+def test_a_member_of_a_fleet_is_reached_at_the_address_that_its_process_has(
+    name, users, groups, has_tunnel_address, expected
+) -> None:
     ring, table = CensusHarness(), build_table([])
-    table["networks"] = {name: {"peers": IDS, "users": [], "groups": ["web.default"]}}
-    ring.records.merge(make_service_fact(replace(member(PEER), has_tunnel_address=True), PEER))
+    table["networks"] = {name: {"peers": IDS, "users": users, "groups": groups}}
+    peer = replace(member(PEER), has_tunnel_address=has_tunnel_address)
+    ring.records.merge(make_service_fact(peer, PEER))
     ring.records.merge(make_service_fact(member(THIRD), THIRD))
     network = read_private_network(table, IDS[0])
     census = ring.cache.refresh([], ME.id, ring.records, ring.healths.get, network=network)

@@ -16,6 +16,7 @@ from steadlib.errors import NotFoundError
 from supervisor.fleet.core.comparison import read_table
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.model.aws_role import ROLE_VARIABLE
+from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
@@ -25,6 +26,7 @@ from tests.support.sim.fleet.fleet import Fleet
 from tests.support.sim.fleet.fleet_files import find_secret
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.service import Process
+from tests.support.sim.fleet.tunnels import list_tunnel_members
 
 
 def read_process_state(host: FleetHost, process: Process) -> tuple[object, ...]:
@@ -48,7 +50,8 @@ class WholeChangeChecker:
             self._states[name].add(service.state)
 
     def _check_start(self, process: Process) -> None:
-        if process.service == WEB_SERVER or not process.config:  # A worker has no configuration.
+        # A worker has no configuration.
+        if process.service in (WEB_SERVER, NETWORK_SERVICE) or not process.config:
             return
         host = next(host for host in self._fleet.hosts if host.name == process.host)
         if not (host.root.sup / f"specs/{process.service}.spec").exists():
@@ -70,6 +73,10 @@ def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
         webhook = find_secret(host, SECRETS_GROUP, URL_SECRET_NAME)
         if (webhook is not None) != file.has_alerts:
             yield f"{host} has the webhook {webhook}"
+        running = {(host.name, name) for name in file.services if host.process(name)}
+        in_tunnel = running & list_tunnel_members(fleet.hosts[0])
+        if in_tunnel != (running if file.private_network else set()):
+            yield f"{host} has {in_tunnel} in the private network"
         if (depot_url := host.internals.depots.configured_url or "") != file.depot_url:
             yield f"{host} uses the depot {depot_url!r}"
 
@@ -107,6 +114,8 @@ def _compare_service(
         service = file.services[name]
         site_defaults = {"traffic_check": "errors"} if service.site else {}
         table = {"isolate": bool(file.isolate)} | file.build_spec_table(name)
+        if file.private_network:
+            table["private_network"] = True
         wanted = parse_spec(dumps(table | {"update": site_defaults | table["update"]}))
         if loaded is None or replace(loaded.spec, other={}) != wanted:
             yield f"{host} has {name} as {loaded and loaded.spec.render()!r}"

@@ -146,6 +146,7 @@ class FleetFile:
     depot_url: str = ""
     may_have_backups: bool = False
     isolate: bool | None = None
+    private_network: bool | None = None
 
     @property
     def is_bad(self) -> bool:
@@ -199,6 +200,8 @@ class FleetFile:
             settings["reboot-single-instances"] = bool(self.depot_url)
         if self.isolate is not None:
             settings |= {"isolate": self.isolate, "check-from-outside": self.isolate}
+        if self.private_network is not None:
+            settings["private-network"] = self.private_network
         settings["certificates"] = "none"  # test_sites.py has those that wait for certificates.
         return settings
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from random import Random
 from typing import Any, Final
@@ -115,7 +116,7 @@ class FileScenario:
             self._apply_successfully(file)
             if has_survived:
                 return
-            file = self._editor.edit(file)
+            file = replace(self._editor.edit(file), private_network=self.rng.random() < 0.5)
             names = [name for name, service in file.services.items() if service.has_secret]
             is_rotated = bool(names) and self.rng.random() < 0.5
             rotation = ("--rotate", self.rng.choice(names)) if is_rotated else ()

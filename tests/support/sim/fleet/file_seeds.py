@@ -11,6 +11,7 @@ from __future__ import annotations
 import gc
 import sys
 import traceback
+from contextlib import nullcontext
 from functools import partial
 from random import Random
 from typing import Final
@@ -24,6 +25,7 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.isolation import assuming_isolation
 from tests.support.sim.fleet.seeds import create_directory
 from tests.support.sim.fleet.sites import serving_sites
+from tests.support.sim.fleet.tunnels import linking_hosts
 
 MODULE: Final = "tests.support.sim.fleet.file_seeds"
 # The seeds that end in these digits also have domains, backups, workers and isolation.
@@ -41,6 +43,7 @@ def run_seed(
                 simulated_fleet(directory, seed=seed) as fleet,
                 serving_sites(fleet),
                 assuming_isolation(),
+                linking_hosts(fleet) if kills_at_steps else nullcontext(),
             ):
                 people = OperatorAccounts(directory / "people", monkeypatch)
                 rng = Random(f"files {seed} {has_faults}")

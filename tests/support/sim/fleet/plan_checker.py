@@ -25,7 +25,7 @@ from tests.support.sim.fleet.fleet import Fleet
 READS: Final = {
     *("InspectRing", "GetFleet", "GetHostState", "CheckDepot", "CheckGroups", "ReadNeeds"),
     *("CompareFleetSecrets", "GetSecretRecipients", "InspectBackups", "ListCertificates"),
-    *("AwaitFleet", "AwaitReaders", "CheckFleetStatus"),
+    *("AwaitFleet", "AwaitReaders", "CheckFleetStatus", "GetSupervisorStatus"),
 }
 VALUE_WRITES: Final = {"StoreFleetSecret", "CopyFleetSecret"}
 READER_WRITES: Final = {"ChangeSecretReaders", "ExcludeReaders"}
@@ -35,6 +35,8 @@ WRITES: Final[dict[type, set[str]]] = {
     plan_steps.ShareCertificate: {"ChangeCertificateHosts"},
     plan_steps.SetCertificateAuthority: {"SetAuthority"},
     plan_steps.RestoreGroupFiles: {"UploadFile", "StoreSecret", "RestoreDocument"},
+    plan_steps.LinkHosts: {"LoadService", "ApplyConfig"},
+    plan_steps.UnlinkHosts: {"UnloadService", "ApplyConfig"},
     plan_steps.PublishRevision: {"StageConfigs", "PublishFleet"},
     plan_steps.GrantSecretAccess: VALUE_WRITES | READER_WRITES,
     plan_steps.RemoveSecretAccess: READER_WRITES,

@@ -30,9 +30,9 @@ def get_tunnel_address(host):
     return host.internals.census.network.addresses.get(host.internals.sys.member_id, "")
 
 
-def list_tunnel_members(fleet):
-    """Return the host and the service of each member that is reached through the tunnel."""
-    census = fleet.hosts[0].internals.census
+def list_tunnel_members(host):
+    """Return the host and the service of each member that a host reaches in the tunnel."""
+    census = host.internals.census
     return {
         (member.sys.hostname, member.group.service)
         for group in census.groups
