@@ -39,7 +39,6 @@ class NetworkPlan(Struct, frozen=True, kw_only=True):
         joining: The hosts that become users.
         broken: The users whose tunnel does not run, or has a link that is down.
         gains_traffic: Whether running services are about to enter the tunnel.
-        is_turned_off: Whether the file stops encrypting the fleet's traffic.
         leaving: The peers that are disconnected.
         idle: The hosts whose tunnel belongs to no network.
     """
@@ -47,7 +46,6 @@ class NetworkPlan(Struct, frozen=True, kw_only=True):
     joining: frozenset[str] = frozenset()
     broken: frozenset[str] = frozenset()
     gains_traffic: bool = False
-    is_turned_off: bool = False
     leaving: frozenset[str] = frozenset()
     idle: frozenset[str] = frozenset()
 
@@ -69,8 +67,8 @@ def list_default_groups(network: Network) -> tuple[str, ...]:
 def choose_addresses[Fleet: FleetFile](fleet: Fleet, state: RingState, *, is_on: bool) -> Fleet:
     """Return the file with `private_network` in each spec whose group has another default."""
     default_groups: Collection[str] = ()
-    was_on = state.fleet.declaration.protection.private_network
-    if (is_on or was_on) and NETWORK_SERVICE not in fleet.services:
+    may_have_network = bool(fleet.ssh_hosts) or state.fleet.declaration.protection.private_network
+    if (is_on or may_have_network) and NETWORK_SERVICE not in fleet.services:
         default_groups = list_default_groups(get_network(read_config(state)))
     specs = {}
     for name, service in fleet.services.items():
@@ -90,7 +88,8 @@ def require_newest_format(declaration: Declaration, state: RingState) -> None:
 def refuse_unlinked_network(declaration: Declaration, state: RingState, source: str) -> None:
     """Refuse to turn the network on with a command that cannot link the hosts."""
     is_needed = declaration.protection.private_network and len(declaration.hosts) > 1
-    if is_needed and not get_network(read_config(state)).users:
+    was_on = state.fleet.declaration.protection.private_network
+    if is_needed and not (was_on and get_network(read_config(state)).users):
         raise ConflictError(
             source,
             f"needs {SUBJECT}, which only a command with SSH logins can set up",
@@ -123,7 +122,6 @@ def plan_network(
         managed = {host.member_id for host in state.fleet.declaration.hosts.values()}
         idle = managed.intersection(tunnels.members, usable) - config.hosts.keys()
         return NetworkPlan(
-            is_turned_off=state.fleet.declaration.protection.private_network,
             leaving=frozenset(network.peers),
             # Without an address range, Stead has never set up a network with this service.
             idle=frozenset(idle if config.range else ()),
@@ -162,12 +160,20 @@ def list_link_lines(plan: NetworkPlan, state: RingState) -> Iterator[PlanLine]:
 
 
 def list_removal_lines(plan: NetworkPlan, state: RingState) -> Iterator[PlanLine]:
-    if plan.is_turned_off:
+    if unused := plan.leaving | plan.idle:
+        reason = "the file does not need it there"
+        yield PlanLine("stop", "the tunnel", reason, state.name_members(unused))
+
+
+def plan_turning_off(declaration: Declaration, state: RingState) -> Iterator[PlanLine]:
+    """Yield the line to confirm if the revision takes traffic out of the tunnel."""
+    old = state.fleet.declaration
+    # A network of Stead 0.5.0 may carry traffic although its revision was never published.
+    has_new_choices = declaration.chooses_addresses and not old.chooses_addresses
+    was_on = old.protection.private_network or has_new_choices
+    if was_on and not declaration.protection.private_network:
         reason = "the traffic between hosts will not be encrypted"
         yield PlanLine("stop", SUBJECT, reason, is_removal=True)
-    elif unused := plan.leaving | plan.idle:
-        reason = "the file does not need it there"
-        yield PlanLine("stop", SUBJECT, reason, state.name_members(unused))
 
 
 def awaits_new_addresses(row: ServiceRow) -> bool:

@@ -182,6 +182,7 @@ def _plan_publication(
     return PublishRevision(
         host_lines=(
             *placement.plan_settings(state.fleet.declaration, new),
+            *network_plan.plan_turning_off(new, state),
             *placement.plan_hosts(fleet, new, state, inputs.setup),
         ),
         service_lines=(

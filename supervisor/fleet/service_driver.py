@@ -30,7 +30,7 @@ from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.fleet import replacements, service_observer
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.ownership import Managed
+from supervisor.fleet.core.ownership import Managed, with_declared_address
 from supervisor.fleet.core.reports import NO_PERMIT
 from supervisor.fleet.core.service_states import RULES, Action, State, classify
 from supervisor.fleet.core.state import Convergence, FleetService
@@ -173,11 +173,7 @@ class ServiceDriver:
             case Action.LOAD:
                 return self._load(view, assigned)
             case Action.ADOPT:
-                spec = service_observer.find_expected_spec(
-                    view, self._host.specs.require(self._name)
-                )
-                assert spec is not None
-                self._memory.save_service(self._name, Managed(spec, view.content.id))
+                self._adopt(view)
                 return None
             case Action.DISOWN:
                 assert self._managed is not None
@@ -197,6 +193,15 @@ class ServiceDriver:
                 return self._remove_spec()
             case _:
                 assert_never(action)
+
+    def _adopt(self, view: FleetView) -> None:
+        current = self._host.specs.require(self._name)
+        expected = service_observer.find_expected_spec(view, current)
+        assert expected is not None
+        if (spec := with_declared_address(current, parse_spec(expected))) != current:
+            self._host.specs.write(spec)
+            reconcile_all(self._host)
+        self._memory.save_service(self._name, Managed(expected, view.content.id))
 
     def _load(self, view: FleetView, assigned: Collection[str]) -> FleetService | None:
         """Load the service, or return what it waits for: its package or another service."""

@@ -106,6 +106,8 @@ def _observe_assigned(
     that the fleet last gave the host. `expected` is the text that the host should have now.
     """
     expected = find_expected_spec(view, spec)
+    if managed is None and expected is not None:
+        spec = ownership.with_declared_address(spec, parse_spec(expected))
     # This comparison ignores whether the service is up or down, which has its own flags.
     has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run

@@ -191,13 +191,13 @@ class PublishedState:
 
     def _has_tunnel_address(self, run: ServiceRun) -> bool | None:
         """Follow the process, which may listen only on its present address until it restarts."""
-        host, is_chosen = self._service.host, self._service.spec.private_network
+        host = self._service.host
         if run.rendering is None:
-            return is_chosen
+            return self._service.spec.private_network
         network, member_id = host.tunnel.read_network(), host.sys.member_id
-        if run.rendering.context["sys"]["ip"] == network.addresses.get(member_id):
-            return True if member_id in network.fleet_users else None
-        return None if is_chosen is None else False
+        if member_id not in network.fleet_users:
+            return None
+        return bool(run.rendering.context["sys"]["ip"] == network.addresses[member_id])
 
     def _find_package(self) -> InstalledPackage | None:
         """Return the release of the next start, without reading it again for every update."""

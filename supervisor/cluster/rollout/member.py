@@ -815,7 +815,7 @@ def _restarts(service: Service, destination: RolloutTarget, spec: ServiceSpec) -
             pinned_version=destination.config,
             pinned_hash=destination.config_hash,
         )
-        rendering = service.configuration.render_dry_run(prepared, document)
+        rendering = service.configuration.render_dry_run(prepared, document, spec=spec)
     except SteadError:  # A new secret may be unread. A restart for it hands over by itself.
         return False
     verdict = choose_file_action(run.applied, rendering.digests, run.basis, rendering.inputs)

@@ -86,6 +86,13 @@ def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
     return current == dataclasses.replace(wanted, desired=current.desired, other=current.other)
 
 
+def with_declared_address(current: ServiceSpec, wanted: ServiceSpec) -> ServiceSpec:
+    """Return a spec that was loaded by hand with the one field that only the fleet can set."""
+    if current.private_network is not None:
+        return current
+    return dataclasses.replace(current, private_network=wanted.private_network)
+
+
 def is_untouched(managed: Managed, current: ServiceSpec) -> bool:
     """Return whether no operator has changed a service's settings."""
     # During a switch, the spec may already be the new one.

@@ -143,6 +143,23 @@ def test_a_failed_change_keeps_the_traffic_in_the_tunnel(fleet):
     apply(fleet, write_file(is_private=False, release=2), "--dry-run")
 
 
+def test_a_service_that_was_loaded_by_hand_is_adopted_into_the_tunnel(fleet):
+    fleet.publish("t/web/1")
+    fleet.load("t/web")
+    fleet.until_serving()
+    text = """
+    fleet.private-network = true
+    hosts = { h1 = ["app"], h2 = ["app"] }
+    service.web = { ident = "t/web", roles = ["app"] }
+    """
+
+    apply(fleet, text, "--yes")
+
+    assert list_tunnel_members(fleet.hosts[0]) == {("h1", "web"), ("h2", "web")}
+    assert [item.service for item in fleet.processes].count("web") == 2
+    apply(fleet, text, "--dry-run")
+
+
 def test_a_network_that_lists_its_groups_stays_until_it_is_turned_off(fleet, monkeypatch):
     """Stead 0.5.0 has stored the groups in the network's configuration, and not in the specs."""
     link = SimulatedLogins.link
@@ -160,6 +177,6 @@ def test_a_network_that_lists_its_groups_stays_until_it_is_turned_off(fleet, mon
 
     assert list_tunnel_members(fleet.hosts[0]) == set()
     assert list_server_addresses(fleet) == {fleet.hosts[0].address[0]}
-    assert list(plan(fleet, write_file(is_private=False))) == ["stop the private network"]
+    assert list(plan(fleet, write_file(is_private=False))) == ["stop the tunnel"]
     apply(fleet, write_file(is_private=False))
     apply(fleet, write_file(is_private=False), "--dry-run")

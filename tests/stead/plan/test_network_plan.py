@@ -81,7 +81,8 @@ def test_only_the_edit_that_turns_the_network_off_needs_confirmation(old):
     state.fleet.declaration = old
     plan = plan_network(OFF, state, BOTH, ())
     assert plan.leaving == {*BOTH}
-    assert [line.is_removal for line in list_lines(plan, state)] == [old is ON]
+    lines = [*network_plan.plan_turning_off(OFF, state), *list_lines(plan, state)]
+    assert any(line.is_removal for line in lines) == (old is ON)
 
 
 def test_a_tunnel_without_a_network_is_unloaded():
@@ -109,6 +110,17 @@ def test_the_links_are_tested_before_running_services_take_them(users, groups, g
 
 
 def test_only_a_command_with_logins_turns_the_network_on():
-    network_plan.refuse_unlinked_network(ON, build_ring(build_config(BOTH)), "fleet.toml")
+    state = build_ring(build_config(BOTH))  # The tunnels are idle.
     with pytest.raises(ConflictError):
-        network_plan.refuse_unlinked_network(ON, build_state(), "fleet.toml")
+        network_plan.refuse_unlinked_network(ON, state, "fleet.toml")
+    state.fleet.declaration = ON
+    network_plan.refuse_unlinked_network(ON, state, "fleet.toml")
+
+
+def test_a_supervisor_that_would_ignore_the_specs_publishes_nothing():
+    service = DeclaredService('ident = "acme/api"\nprivate_network = true', ())
+    state = build_state()
+    state.fleet.format = 2
+    network_plan.require_newest_format(ON, state)
+    with pytest.raises(ConflictError):
+        network_plan.require_newest_format(replace(ON, services={"api": service}), state)
