@@ -21,12 +21,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
-from stead.agent.backups.data_set import find_restic
-from stead.agent.backups.log_archive.repository import LogRepository
-from stead.agent.backups.log_catalog import choose_recovery
-from stead.agent.backups.restic import Repository
 from stead.apply.backup_keys import derive_service_key
 from steadlib.limits import MIB
+from supervisor.backups.data_set import find_restic
+from supervisor.backups.log_archive.repository import LogRepository
+from supervisor.backups.log_catalog import choose_recovery
+from supervisor.backups.restic import Repository
 from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.data_fleet import BACKUP_KEY, DataFleet, start_data_fleet
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
@@ -60,7 +60,7 @@ def watch_memory(fleet: DataFleet) -> Iterator[list[int]]:
                 with suppress(OSError):
                     command = (path / "cmdline").read_text()
                     is_restic = f"{fleet.base}/bin/restic" in command
-                    if is_restic or "stead.agent.data_worker.worker" in command:
+                    if is_restic or "supervisor.backups.worker.__main__" in command:
                         sizes.append(int((path / "statm").read_text().split()[1]) * 4096)
 
     (thread := threading.Thread(target=sample)).start()

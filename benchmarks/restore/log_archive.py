@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
-from stead.agent.backups.log_catalog import choose_recovery
+from supervisor.backups.log_catalog import choose_recovery
 from supervisor.base import clock
 from tests.support.projects.archived_server import (
     Host,

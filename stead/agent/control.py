@@ -4,7 +4,6 @@ import time
 from collections.abc import Mapping
 
 from stead.agent.channel import Channel
-from stead.agent.root import ROOT
 from stead.hosts.operations import Forward, OfferSigning
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
@@ -13,8 +12,9 @@ from supervisor.base.control import client
 from supervisor.base.control.messages import Request
 from supervisor.base.control.not_running import add_diagnosis
 from supervisor.base.control.signed import send_signed
-from supervisor.cli.clients import delegate_signing, sign_locally
 from supervisor.cli.options import get_login_name
+from supervisor.client.clients import delegate_signing, sign_locally
+from supervisor.client.local_root import ROOT
 
 
 def forward(request: Forward, channel: Channel) -> object:

@@ -45,12 +45,12 @@ from steadlib.files import write_atomic
 from steadlib.http.connection import LOOPBACK
 from steadlib.polling import poll_until
 from supervisor.base import clock
-from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
-from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.fleet.depot_token_file import store_token
 from supervisor.fleet.messages import ShareDepotToken
+from supervisor.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
+from supervisor.systemd.systemd_unit import adapt_to_selinux, render_unit
 
 ROOT: Final = Root(DEFAULT_ROOT)
 TLS_FILE: Final = Path(DEPOT_SETTINGS_DIR, "tls.pem")

@@ -23,8 +23,8 @@ from steadlib import about
 from steadlib.errors import ConflictError
 from steadlib.files import write_atomic
 from steadlib.linux.program import run_program
-from supervisor.cli.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
-from supervisor.cli.systemd.systemd_unit import render_unit, replace_program
+from supervisor.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
+from supervisor.systemd.systemd_unit import render_unit, replace_program
 
 COMMAND_SYMLINK: Final = Path("/usr/bin/stead")  # This directory is in sudo's PATH on all systems.
 RESTART_MARKER: Final = Path(PROJECTS_DIR, ".restart")
@@ -100,7 +100,7 @@ def upgrade_supervisor(_: UpgradeSupervisor) -> None:
     """
     import asyncio  # These imports are slow.
 
-    from supervisor.cli.host.upgrade import switch_version
+    from supervisor.client.upgrade import switch_version
 
     asyncio.run(switch_version(Root(DEFAULT_ROOT), sys.executable, wait_s=UPGRADE_TIMEOUT_S))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from stead.hosts.backup_access import SftpServer, create_ssh_key, read_bucket_credentials
-from stead.hosts.backup_location import BackupPlace
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.tasks import Access, SftpAddress, SftpLogin
 
 

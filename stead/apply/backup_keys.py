@@ -10,7 +10,6 @@ import hmac
 
 from stead.files.data_keys import PLACE_SUFFIX
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.local_backup_keys import (
     KEY_VARIABLE,
     build_unkept_key_error,
@@ -21,6 +20,7 @@ from stead.hosts.local_backup_keys import (
     save_local_key,
 )
 from steadlib.cli.console import say
+from supervisor.model.backups.backup_location import BackupPlace
 
 
 def _derive(fleet_key: str, purpose: str) -> str:

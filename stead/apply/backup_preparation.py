@@ -23,7 +23,6 @@ from stead.files.data_keys import ACCESS_SECRET
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_access import BUCKET_ADVICE
-from stead.hosts.backup_location import BackupPlace
 from stead.plan import placement
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.inputs import Inputs
@@ -33,6 +32,7 @@ from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import get_key_group
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.fleet.data.messages import InspectBackups
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.versions import choose_next_version, name_version
 

@@ -29,8 +29,8 @@ from stead.plan.fleet_plan import FleetPlan
 from stead.plan.placement import HostSetup
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError, UnavailableError, joined, with_next
-from supervisor.cli.host.host_plan import DesiredHost
 from supervisor.fleet.messages import GetFleet
+from supervisor.model.host_file.host_plan import DesiredHost
 
 
 def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:

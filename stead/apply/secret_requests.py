@@ -45,8 +45,8 @@ from steadlib.errors import (
     NotFoundError,
     UnavailableError,
 )
-from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.options import get_login_name
+from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.secrets.messages import (
     AwaitReaders,

@@ -10,11 +10,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from supervisor.fleet.core.declaration import DeclaredBackups
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.spec.spec import validate_service_name
 
 BACKUP_KEYS: Final = ("backup-to", "backup-at")

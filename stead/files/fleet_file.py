@@ -73,18 +73,18 @@ from steadlib.limits import (
 )
 from steadlib.spelling import did_you_mean, find_nearest
 from supervisor.cli.host.host_file import read_host_file
-from supervisor.cli.host.host_plan import (
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.core.declaration import (
+    DeclaredReboots,
+)
+from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.model.host_file.host_plan import (
     DesiredHost,
     get_path,
     get_subtables,
     parse_group,
     parse_tables,
 )
-from supervisor.fleet.core.backup_rules import is_key_group
-from supervisor.fleet.core.declaration import (
-    DeclaredReboots,
-)
-from supervisor.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version
 from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.ring.addresses import is_usable
+from supervisor.model.addresses import is_usable
 
 
 class HostAddresses(Struct, frozen=True, kw_only=True):

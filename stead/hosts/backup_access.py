@@ -6,11 +6,11 @@ import os
 from pathlib import Path
 from typing import Final
 
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.login import Login
 from stead.hosts.ssh import Ssh, read_config
 from steadlib.errors import SteadError
 from steadlib.linux.program import run_program
+from supervisor.model.backups.backup_location import BackupPlace
 
 # These are read from STEAD_BACKUP_* variables. The user's own AWS_* credentials are not used
 # because they grant much broader access.

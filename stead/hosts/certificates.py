@@ -34,7 +34,7 @@ from supervisor.certificates.messages import (
     SetAuthority,
 )
 from supervisor.certificates.validity import find_certificate, has_failed_order
-from supervisor.cli.configuration.sealing import SendRequest
+from supervisor.client.sealing import SendRequest
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.reverse_proxy import PROXY_GROUP
 

@@ -13,19 +13,19 @@ from typing import Final
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.data_keys import format_location, format_schedule
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
-from stead.hosts.backup_location import BackupPlace
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import find_successor, name_hosts, place_services
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
-from supervisor.cli.host.host_plan import diff_fields
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.releases import is_bundled
+from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.host_file.host_plan import diff_fields
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
 BOUND_REASON: Final = "it belongs to its former hosts, so it is neither moved nor restored"

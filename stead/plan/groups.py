@@ -36,12 +36,6 @@ from stead.plan.placement import find_last_authors, name_hosts, place_services
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.overlaps import Overlaps
 from steadlib.listing import summarize_names
-from supervisor.cli.host.host_plan import (
-    AppliedConfig,
-    diff_config,
-    diff_fields,
-    get_non_default_fields,
-)
 from supervisor.fleet.core.comparison import Standing, is_same_config
 from supervisor.fleet.core.declaration import Declaration, parse_spec
 from supervisor.fleet.core.outcome import Finding
@@ -50,6 +44,12 @@ from supervisor.fleet.messages import GroupRequest
 from supervisor.fleet.planning_messages import GroupVerdict
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.web_table import WEB_KEY, has_domains, read_web_table
+from supervisor.model.host_file.host_plan import (
+    AppliedConfig,
+    diff_config,
+    diff_fields,
+    get_non_default_fields,
+)
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.spec.spec import ReconcileAction, reconcile
 

@@ -28,7 +28,6 @@ from stead.plan.protection import choose_protection
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
-from supervisor.cli.host.host_plan import diff_fields
 from supervisor.fleet.core.declaration import (
     Declaration,
     DeclaredData,
@@ -39,6 +38,7 @@ from supervisor.fleet.core.declaration import (
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.fleet.core.outcome import Finding, list_findings, suggest_member
+from supervisor.model.host_file.host_plan import diff_fields
 from supervisor.model.spec.spec import ServiceSpec
 
 STOP_REASON: Final = "it will be unloaded unless it was changed by hand; its data and logs are kept"

@@ -29,8 +29,8 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.model.host_file.host_plan import get_path
 
 CLASSIC_VERSION: Final = 15
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from stead.files.fleet_file import FleetFile, SecretKey
 from stead.plan.configuration import build_reference, read_config
 from stead.plan.ring_state import RingState
-from supervisor.cli.host.host_plan import get_path
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.secrets.versions import name_version
 
 

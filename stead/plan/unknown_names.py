@@ -21,8 +21,8 @@ from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.base.text import flatten_table
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.planning_messages import GroupVerdict
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
 # A line at the end of a file easily lands in the wrong table. No package is likely to read these.

@@ -12,7 +12,6 @@ from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
-from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts import restore_time, running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.project import data_rules, desired_state, job_scopes, protection
@@ -59,6 +58,7 @@ from stead.project.up import (
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.listing import summarize_names
+from supervisor.backups.backup_settings import StagedBackup
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Record, Restore
 from supervisor.features.projects.services import select_project_services

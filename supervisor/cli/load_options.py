@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from hart.runtime.resource_limits import normalize_amount
+from steadlib.cli.sections import with_options
 from steadlib.messages import from_plain
 from supervisor.base.control.names import parse_service_name
-from supervisor.cli.sections import with_options
 from supervisor.cli.setting_options import build_option_table, build_request_fields
 from supervisor.model.messages.service import OPTION_SETTINGS, LoadOptions
 from supervisor.model.spec.update_policy import POLICY_BY_KEY

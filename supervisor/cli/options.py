@@ -15,6 +15,7 @@ from hart.root import Root
 from steadlib.cli import console
 from steadlib.cli.declare import Seconds
 from steadlib.cli.invocation import Client, get_invocation, get_remote_host
+from steadlib.cli.sections import OTHER_SECTION, RequestSeconds, option
 from steadlib.errors import UnavailableError
 from steadlib.messages import to_plain
 from steadlib.version_check import require_supported_version
@@ -22,9 +23,8 @@ from supervisor.base.control import client
 from supervisor.base.control.messages import Request
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.control.not_running import find_running_roots, suggest_roots
-from supervisor.cli.clients import SocketClient
-from supervisor.cli.rollout_progress import show_progress
-from supervisor.cli.sections import OTHER_SECTION, RequestSeconds, option
+from supervisor.client.clients import SocketClient
+from supervisor.client.rollout_progress import show_progress
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 
 # Characters that are not allowed in a token name. Directory services have user names such as

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec import structs
 
-from supervisor.cli.sections import RequestSeconds, option_spec, with_options
+from steadlib.cli.sections import RequestSeconds, option_spec, with_options
 from supervisor.model.spec.setting import Section, Setting, Settings
 from supervisor.model.spec.update_policy import POLICY_BY_KEY, POLICY_KEYS
 
 if TYPE_CHECKING:
-    from supervisor.cli.sections import OptionSpec
+    from steadlib.cli.sections import OptionSpec
 
 
 class OptionalPath(click.Path):

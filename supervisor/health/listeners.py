@@ -13,6 +13,7 @@ from steadlib.http.loopback import is_loopback, is_wildcard
 from supervisor.fleet.core.outcome import Finding, Kind
 from supervisor.gossip.discovery.names import normalize_ip
 from supervisor.holder import sock_diag
+from supervisor.model.addresses import Network
 from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.listening import (
     LISTEN_EVERYWHERE,
@@ -21,7 +22,6 @@ from supervisor.model.listening import (
 )
 from supervisor.model.settings import format_listen_address
 from supervisor.model.template_rendering.disclosure import parse_port
-from supervisor.ring.addresses import Network
 from supervisor.ring.netlink import read_network
 from supervisor.service.instance import Service
 

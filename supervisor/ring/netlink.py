@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from steadlib.linux.netlink import DUMP, REQUEST, pack_attributes, parse_attributes, query_kernel
+from supervisor.model.addresses import InterfaceAddress, Network
 from supervisor.model.private_network import INTERFACE
-from supervisor.ring.addresses import InterfaceAddress, Network
 
 # Destinations for looking up the default route. They are reserved for documentation, so no host has
 # them.

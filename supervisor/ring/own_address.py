@@ -20,14 +20,7 @@ from steadlib.errors import UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.gossip.discovery.names import normalize_ip
 from supervisor.gossip.wire.sockets import Sockets, open_sockets
-from supervisor.model.settings import (
-    ALL_INTERFACES,
-    LOOPBACK,
-    RingSettings,
-    Settings,
-    format_listen_address,
-)
-from supervisor.ring.addresses import (
+from supervisor.model.addresses import (
     WILDCARD_ADDRESSES,
     AddressChoice,
     AddressTracker,
@@ -35,6 +28,13 @@ from supervisor.ring.addresses import (
     choose_address,
     get_ip_versions,
     is_usable,
+)
+from supervisor.model.settings import (
+    ALL_INTERFACES,
+    LOOPBACK,
+    RingSettings,
+    Settings,
+    format_listen_address,
 )
 from supervisor.ring.netlink import read_network
 

@@ -16,11 +16,11 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin
 from hart.toml import dumps
-from stead.agent.backups import databases
-from stead.agent.backups.database_backups import postgresql, redis, versions
-from stead.agent.backups.programs import DiskGuard, ProgramRunner
 from stead.project.agent.database_access import usage
 from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
+from supervisor.backups import databases
+from supervisor.backups.database_backups import postgresql, redis, versions
+from supervisor.backups.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT

@@ -11,9 +11,9 @@ from dataclasses import replace
 import pytest
 
 from hart.installed.tree import InstalledTree
-from stead.agent.backups import databases
-from stead.agent.backups.database_backups import redis
-from stead.agent.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups import databases
+from supervisor.backups.database_backups import redis
+from supervisor.backups.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.plans.packages import build_plan, build_released_plan, install_archives

@@ -16,7 +16,7 @@ import pytest
 from steadlib.errors import ErrorCode, UnavailableError
 from supervisor.api.commands import table
 from supervisor.cli.backup import transfer
-from supervisor.cli.backup.entries import EntryId, EntryKind
+from supervisor.model.host_file.entries import EntryId, EntryKind
 from supervisor.model.secrets import sealed
 from supervisor.service.quarantine import list_quarantines
 from tests.support.errors import assert_error

@@ -37,10 +37,10 @@ from steadlib.text import decode_secret_line
 from supervisor.cli.configuration.config import read_body
 from supervisor.cli.configuration.config_secret import read_secret
 from supervisor.cli.host.host_file import read_host_file
-from supervisor.cli.host.host_plan import parse
 from supervisor.cli.host.join_with import read_token
 from supervisor.cli.rules_file import read_rules_file
 from supervisor.gossip.discovery.watchfile import PeerFileSource, parse_lines
+from supervisor.model.host_file.host_plan import parse
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.ring.admission.core.rules import read_rules
 from supervisor.ring.admission.core.tokens import JoinToken

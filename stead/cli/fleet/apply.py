@@ -21,8 +21,8 @@ from steadlib.errors import FormatError, UsageError
 from steadlib.files import write_atomic
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.cli.host.host_file import apply_host_file, export_host
-from supervisor.cli.host.host_plan import parse_tables, refuse_empty
 from supervisor.cli.options import seconds_option
+from supervisor.model.host_file.host_plan import parse_tables, refuse_empty
 
 
 @declare.command(

@@ -46,12 +46,6 @@ from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields
 from supervisor.certificates.core.documents import INTERNAL_CA
 from supervisor.certificates.messages import ListCertificates
-from supervisor.cli.host.host_plan import (
-    get_non_default_fields,
-    get_path,
-    list_possible_secrets,
-    strip_secrets,
-)
 from supervisor.fleet.core.comparison import Standing, without_keys
 from supervisor.fleet.core.declaration import (
     ConfigScope,
@@ -68,6 +62,12 @@ from supervisor.fleet.planning_messages import (
     GroupVerdict,
 )
 from supervisor.model.groups.config import hash_text
+from supervisor.model.host_file.host_plan import (
+    get_non_default_fields,
+    get_path,
+    list_possible_secrets,
+    strip_secrets,
+)
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP

@@ -27,9 +27,9 @@ from stead.plan.configuration import read_config
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.core.declaration import ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup
 
 KeyPath = tuple[str, ...]

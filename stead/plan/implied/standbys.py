@@ -22,8 +22,8 @@ from stead.plan.implied.settings import Implied, Inputs
 from stead.plan.placement import place_services
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import Topology
 
 SYNCHRONOUS_KEY: Final = ("settings", "synchronous_standby_names")

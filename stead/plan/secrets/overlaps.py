@@ -40,8 +40,8 @@ from stead.plan.configuration import build_reference, read_config
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.secrets.inputs import Inputs
 from steadlib.errors import ConflictError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.disclosure import nest_value
 

@@ -38,8 +38,8 @@ from stead.plan.secrets.actions import (
 from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
 from steadlib.errors import SteadError, UnavailableError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.planning_messages import SecretFacts
+from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

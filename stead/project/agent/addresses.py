@@ -8,7 +8,7 @@ from typing import Final
 
 from stead.agent.system import RING_DIRECTORY
 from stead.hosts.operations import ListAddresses, PreferAddress, ProbeRing
-from supervisor.ring.addresses import choose_address
+from supervisor.model.addresses import choose_address
 from supervisor.ring.netlink import read_network
 from supervisor.ring.own_address import save_preference
 

@@ -7,18 +7,18 @@ from typing import Final
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
-from stead.agent.backups.data_directory import SCRATCH_ROOT
-from stead.agent.backups.databases import is_loaded
-from stead.agent.root import ROOT
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall
 from steadlib.errors import ConflictError
-from supervisor.cli.systemd.host_setup import SYSTEM
+from supervisor.backups.data_directory import SCRATCH_ROOT
+from supervisor.backups.databases import is_loaded
+from supervisor.client.local_root import ROOT
 from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.services import get_archiver_name, list_possible_services
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.systemd.host_setup import SYSTEM
 
 # Everything else in a service's directory can contain its secrets.
 KEPT_DIRECTORIES: Final = ("data", "logs")

@@ -5,10 +5,10 @@ from typing import Final
 
 from hart.image.store import ImageStore
 from hart.runtime.local_files import NOT_DATA
-from stead.agent.backups.data_directory import DataDirectory
-from stead.agent.root import ROOT
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol.operations import ListDataFiles
+from supervisor.backups.data_directory import DataDirectory
+from supervisor.client.local_root import ROOT
 
 LISTED_FILES_MAX: Final = 100
 

@@ -15,7 +15,7 @@ from stead.project.agent.projects import is_in_fleet
 from stead.project.agent.uninstall import delete, find_installation, list_installation, remove_stead
 from steadlib.errors import ConflictError
 from steadlib.linux.program import run_program
-from supervisor.cli.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
+from supervisor.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
 
 DEPOT_UNIT_FILE = SYSTEM.unit.with_stem(DEPOT_UNIT)
 DEPOT_PATHS = (Path(DEPOT_DATA_DIR), Path(DEPOT_SETTINGS_DIR))

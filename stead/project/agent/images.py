@@ -9,9 +9,9 @@ from hart.image import unsaved
 from hart.image.rules import UnsavedData
 from hart.image.settings import read_image_settings
 from hart.installed.tree import InstalledTree
-from stead.agent.backups import databases
-from stead.agent.root import ROOT
 from stead.project.agent_protocol.operations import FindUnsavedData, PrepareImage
+from supervisor.backups import databases
+from supervisor.client.local_root import ROOT
 from supervisor.service.data.image import prepare_update
 
 

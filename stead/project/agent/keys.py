@@ -4,10 +4,10 @@ import os
 
 from hart.keys.cache import KeyCache, KeyKind, generate_ring_key, parse_key
 from stead.agent.control import send
-from stead.agent.root import ROOT
 from stead.hosts.certificates import build_authority_request
 from stead.hosts.operations import ChooseAuthority, ExportRingKey, GenerateRingKey, ImportKey
 from supervisor.base import clock
+from supervisor.client.local_root import ROOT
 
 
 def open_key_cache() -> KeyCache:

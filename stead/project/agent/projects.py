@@ -22,7 +22,6 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
 from stead.agent.control import send
-from stead.agent.root import ROOT
 from stead.hosts.operations import ListVersions
 from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
@@ -31,6 +30,7 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.version_check import build_too_old_error
+from supervisor.client.local_root import ROOT
 from supervisor.features.projects.data_marks import iter_marks
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState

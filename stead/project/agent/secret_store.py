@@ -11,13 +11,13 @@ from stead.agent.control import send
 from stead.project.agent_protocol.operations import CompareSecrets, HideSecrets, StoreSecrets
 from stead.project.configuration import variables
 from supervisor.base import clock
-from supervisor.cli.backup.entries import EntryKind
 from supervisor.cli.backup.transfer import fetch_supervisor_entries
-from supervisor.cli.configuration.sealing import (
+from supervisor.client.sealing import (
     fetch_named_readers,
     fetch_present_readers,
     seal_value,
 )
+from supervisor.model.host_file.entries import EntryKind
 
 
 def store_secrets(request: StoreSecrets) -> None:

@@ -25,20 +25,20 @@ from msgspec import Struct
 from hart.installed.added_files import find_added_files
 from hart.installed.tree import InstalledTree
 from hart.root import DEFAULT_ROOT, Root
-from stead.agent.backups.log_catalog import LOG_SUFFIX
-from stead.hosts.backup_location import DEFAULT_LOCATION
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.linux import procfs
 from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.program import run_program
 from steadlib.linux.service_user import NO_LOGIN, list_service_users
+from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.cli.options import send
-from supervisor.cli.systemd.host_setup import USER_COMMENT, SystemPaths, run_system_command
-from supervisor.cli.systemd.systemd_unit import find_unit_root
 from supervisor.features.firewall.table import Table
 from supervisor.features.private_network import routes
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.systemd.host_setup import USER_COMMENT, SystemPaths, run_system_command
+from supervisor.systemd.systemd_unit import find_unit_root
 
 # The restore unit comes first, because it would start services.
 METADATA_UNIT: Final = "stead-metadata.service"

@@ -23,9 +23,6 @@ from typing import Any
 from msgspec import Struct
 
 from hart.image.rules import UnsavedData
-from stead.agent.backups.backup_catalog import ListedBackup
-from stead.agent.backups.backup_settings import StagedBackup
-from stead.agent.backups.log_catalog import Recovery
 from stead.hosts.protocol import Operation
 from stead.hosts.replies import IncludedPackage
 from stead.project.agent_protocol.replies import (
@@ -38,6 +35,9 @@ from stead.project.agent_protocol.replies import (
     SourceContents,
 )
 from stead.project.backups.cutover_rules import Outcome
+from supervisor.backups.backup_catalog import ListedBackup
+from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.log_catalog import Recovery
 from supervisor.features.projects.record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 

@@ -2,8 +2,8 @@
 
 from msgspec import Struct
 
-from stead.agent.backups.backup_catalog import Snapshot
-from stead.agent.backups.log_catalog import LogEntry
+from supervisor.backups.backup_catalog import Snapshot
+from supervisor.backups.log_catalog import LogEntry
 
 
 class Inventory(Struct, kw_only=True):

@@ -21,13 +21,13 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.agent.backups.backup_catalog import ListedBackup
-from stead.agent.backups.newest_backup import SHORT_ID_LENGTH
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, FormatError, ServiceError
 from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
+from supervisor.backups.backup_catalog import ListedBackup
+from supervisor.backups.newest_backup import SHORT_ID_LENGTH
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import REPAIR_ADVICE, BackupState
 

@@ -13,10 +13,7 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
-from stead.agent.backups import choice
-from stead.agent.backups.backup_catalog import ListedBackup, describe_backup
 from stead.hosts import restore_time, running_jobs
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.local_backup_keys import save_local_key
 from stead.hosts.operations import RunJob
@@ -44,7 +41,10 @@ from steadlib.files import make_dirs, translate_os_errors
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
 from steadlib.text import decode_text
+from supervisor.backups import choice
+from supervisor.backups.backup_catalog import ListedBackup, describe_backup
 from supervisor.base import clock
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
 

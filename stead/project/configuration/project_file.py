@@ -23,7 +23,6 @@ from hart.runtime.postgresql_variant import Variant, read_variant, require_suppo
 from hart.runtime.resource_limits import normalize_amount, parse_amount
 from hart.toml import loads
 from stead.environments import PRODUCTION, find_overrides
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED, check_backup_schedule
 from stead.hosts.login import Login
 from stead.hosts.site_settings import (
@@ -40,12 +39,13 @@ from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from steadlib.schedules import schedule
 from steadlib.spelling import did_you_mean
+from supervisor.model.addresses import is_usable
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.spec.spec import SETTINGS, JobMode
 from supervisor.model.spec.update_policy import PERIOD, TrafficCheck
-from supervisor.ring.addresses import is_usable
 
 # The keys that environments do not inherit.
 UNINHERITED_KEYS: Final = (

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.agent.backups import choice
-from stead.agent.backups.log_catalog import list_ranges
 from stead.clones import compare_commits
 from stead.hosts import restore_time
 from stead.project.hosts import Hosts
@@ -17,6 +15,8 @@ from stead.project.restoring.restore import Backup, RestoreOptions, list_keys
 from stead.project.restoring.sources import Sources, find_data_holder
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
+from supervisor.backups import choice
+from supervisor.backups.log_catalog import list_ranges
 from supervisor.features.projects.record import Deployment
 
 

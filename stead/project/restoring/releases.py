@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
-from stead.agent.backups.backup_settings import APPLICATION
 from stead.clones import run_git
 from stead.hosts.build import Builder
 from stead.hosts.confirmation import confirm_plan
@@ -24,6 +23,7 @@ from stead.project.steps.postgresql_releases import choose_for_restore
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
+from supervisor.backups.backup_settings import APPLICATION
 from supervisor.features.projects.record import Deployment
 
 

@@ -14,11 +14,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.agent.backups import choice
-from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts import local_backup_keys, restore_time
 from stead.hosts.backup_access import BUCKET_ADVICE
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.host import map_concurrently
 from stead.project import desired_state
 from stead.project.agent_protocol.operations import (
@@ -36,7 +33,10 @@ from stead.project.steps import backups, removal
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
+from supervisor.backups import choice
+from supervisor.backups.backup_settings import StagedBackup
 from supervisor.base import clock
+from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import is_in_future
 
 DIFFERENCES_SHOWN: Final = 20

@@ -10,9 +10,6 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.agent.backups.choice import Source
-from stead.agent.backups.log_catalog import LOG_SUFFIX
-from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.operations import Unpack
 from stead.hosts.plan_files import stream_archive
 from stead.hosts.protocol import CHUNK_SIZE, PROJECTS_DIR
@@ -22,6 +19,9 @@ from stead.project.restoring.reverted_hosts import has_reverted_data
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import walk
+from supervisor.backups.choice import Source
+from supervisor.backups.log_catalog import LOG_SUFFIX
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 
 
 class Location(Struct, frozen=True):

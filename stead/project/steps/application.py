@@ -54,7 +54,7 @@ from steadlib.errors import (
 from steadlib.polling import poll_until
 from supervisor.base.control.progress import WarningEvent, get_event
 from supervisor.base.crash_output import strip_stack_trace
-from supervisor.cli.rollout_progress import show_progress
+from supervisor.client.rollout_progress import show_progress
 from supervisor.model.lifecycle.events import TRIAL_S
 from supervisor.model.messages.deploy import GetRollout, ListRollouts, RolloutState, StartRollout
 from supervisor.model.messages.service import (

@@ -11,7 +11,6 @@ from typing import Final
 import msgspec
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadFile
 from stead.hosts.protocol import PROJECTS_DIR
@@ -24,6 +23,7 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.polling import poll_until
 from supervisor.features.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
 from supervisor.features.projects.services import get_archiver_name, has_foreign_archiver
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
 

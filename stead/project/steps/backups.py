@@ -13,7 +13,6 @@ from typing import Final
 
 from stead.hosts import local_backup_keys, running_jobs
 from stead.hosts.backup_access import BUCKET_ADVICE, SftpServer, read_bucket_credentials
-from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import RunJob
@@ -32,6 +31,7 @@ from steadlib.errors import DeniedError, SteadError, UsageError
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule
 from supervisor.base import clock
 from supervisor.features.projects.services import BACKUP_PACKAGE
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 from supervisor.model.spec.spec import JobMode

@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts.host import map_concurrently
 from stead.hosts.ring import GOSSIP_TIMEOUT_S
 from stead.project import commit
@@ -28,6 +27,7 @@ from stead.project.steps import application, removal, restore_settings
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from steadlib.polling import poll_until
+from supervisor.backups.backup_settings import StagedBackup
 from supervisor.features.projects.record import Restore
 from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.deploy import ListRollouts

@@ -19,7 +19,6 @@ from typing import Final
 from msgspec import structs
 
 from stead.hosts import running_jobs, tunnels
-from stead.hosts.backup_location import DEFAULT_LOCATION
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
 from stead.hosts.plan_files import flatten
@@ -49,6 +48,7 @@ from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.features.projects.record import Member, Record
 from supervisor.features.projects.services import list_project_groups, select_project_services
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers
 from supervisor.model.messages.service import UnloadService

@@ -15,7 +15,6 @@ from msgspec import UNSET
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.agent.backups.backup_settings import GroupSettings, StagedBackup
 from stead.hosts.plan_files import flatten
 from stead.hosts.ring import wait_for_replication
 from stead.project import desired_state
@@ -30,6 +29,7 @@ from stead.project.configuration import variables
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url
+from supervisor.backups.backup_settings import GroupSettings, StagedBackup
 
 GENERATED_URL = re.compile(
     r"postgresql://\w+:(?P<password>[0-9a-f]{32,})@\[?([^/\]]+)\]?:(\d+)/\w+"

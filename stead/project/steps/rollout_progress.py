@@ -10,7 +10,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.progress import RolloutEvent, get_event
-from supervisor.cli.rollout_progress import show_progress
+from supervisor.client.rollout_progress import show_progress
 from supervisor.model.messages.deploy import SkipHost
 from supervisor.model.messages.ring import ListMembers
 

@@ -15,7 +15,6 @@ from hart.runtime.server_login import (
     read_declared_login,
     read_server_login,
 )
-from stead.agent.backups.backup_settings import StagedBackup
 from stead.hosts.plan_files import read_plan_text
 from stead.project import protection
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
@@ -26,6 +25,7 @@ from stead.project.steps import settings
 from stead.project.steps.build import preview_package
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, SteadError, with_next
+from supervisor.backups.backup_settings import StagedBackup
 from supervisor.model.verdict import is_serving
 
 

@@ -21,7 +21,7 @@ from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say
 from steadlib.errors import ConfigError
 from supervisor.base import clock
-from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
+from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,

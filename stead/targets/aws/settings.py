@@ -11,7 +11,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from hart.runtime.postgresql_variant import POSTGRESQL
-from stead.agent.backups.log_catalog import LOG_SUFFIX
 from stead.aws.fleet_roles import list_roles
 from stead.aws.template.fleet import find_arch
 from stead.aws.template.network import VPC_CIDR
@@ -21,6 +20,7 @@ from stead.files.data_keys import PLACE_SUFFIX
 from stead.files.fleet_file import FleetFile
 from stead.hosts.site_settings import NO_AUTHORITY
 from steadlib.errors import ConflictError, FormatError
+from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.base.domain_names import can_be_certified
 from supervisor.fleet.core.declaration import DeclaredService
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER

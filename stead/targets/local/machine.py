@@ -40,8 +40,8 @@ from steadlib.limits import TOML_MAX
 from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
-from supervisor.cli.clients import SocketClient
 from supervisor.cli.options import send
+from supervisor.client.clients import SocketClient
 from supervisor.fleet.depot_token_file import locate_token, parse_token, store_token
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
@@ -162,7 +162,7 @@ class LocalMachine:
         running_build = self.read_supervisor_build()
         if running_build is not None:
             if running_build != about.build():
-                from supervisor.cli.host.upgrade import switch_version  # This is slow to import.
+                from supervisor.client.upgrade import switch_version  # This is slow to import.
 
                 asyncio.run(switch_version(self.root, sys.executable, wait_s=START_TIMEOUT_S))
             return

@@ -46,8 +46,8 @@ from supervisor.certificates.messages import (
     SetDnsProvider,
 )
 from supervisor.cli.configuration.config_secret import read_secret
-from supervisor.cli.configuration.sealing import SendRequest
 from supervisor.cli.options import send
+from supervisor.client.sealing import SendRequest
 
 # These CAs require an external account binding (EAB) to create an account.
 EAB_AUTHORITIES: Final = ("zerossl", "google")

@@ -15,7 +15,7 @@ import click
 from steadlib.about import advise_extra
 from steadlib.errors import UsageError
 from supervisor.cli.configuration.config_secret import build_secret_request
-from supervisor.cli.configuration.sealing import SendRequest
+from supervisor.client.sealing import SendRequest
 
 for_option = click.option(
     "--for",

@@ -23,7 +23,7 @@ from steadlib.files import make_dirs, translate_os_errors, write_atomic
 from steadlib.limits import CHANNEL_STATE_MAX, KEY_TEXT_MAX, TOML_MAX
 from steadlib.linux.program import run_program
 from steadlib.linux.service_user import COMMENT_PREFIX
-from supervisor.cli.backup.entries import EntryId, EntryKind, Restoration, Value
+from supervisor.model.host_file.entries import EntryId, EntryKind, Restoration, Value
 from supervisor.model.spec.spec import validate_service_name
 
 REVOKED_SUFFIX = ".revoked"  # The file suffix that marks a key as no longer trusted.

@@ -16,7 +16,9 @@ from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.cli.backup import this_host
-from supervisor.cli.backup.entries import (
+from supervisor.cli.configuration.config_secret import build_secret_request
+from supervisor.cli.options import choose_root, send
+from supervisor.model.host_file.entries import (
     EntryId,
     EntryKind,
     HostEntries,
@@ -24,8 +26,6 @@ from supervisor.cli.backup.entries import (
     Value,
     plan_restorations,
 )
-from supervisor.cli.configuration.config_secret import build_secret_request
-from supervisor.cli.options import choose_root, send
 from supervisor.model.messages.file import UploadFile
 from supervisor.model.messages.host_file import GetBackup, RestoreDocument
 from supervisor.model.messages.supervisor import GetSupervisorStatus

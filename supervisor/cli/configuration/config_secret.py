@@ -18,14 +18,14 @@ from steadlib.errors import UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
 from supervisor.base import clock
-from supervisor.cli.configuration.sealing import (
+from supervisor.cli.options import get_login_name, send
+from supervisor.cli.rules_file import read_rules_file
+from supervisor.client.sealing import (
     SendRequest,
     fetch_named_readers,
     fetch_present_readers,
     seal_value,
 )
-from supervisor.cli.options import get_login_name, send
-from supervisor.cli.rules_file import read_rules_file
 from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
 
 

@@ -35,11 +35,11 @@ from steadlib.errors import (
 )
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.messages import Request
-from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet.parallel import CommandResult, capture_stdout, run_in_threads
 from supervisor.cli.rings.ring import complete_member_list
 from supervisor.cli.services.svc_status import FailedName, show_status
 from supervisor.cli.status_format import TableRow, describe_problems
+from supervisor.client.clients import TokenClient
 from supervisor.model.messages.lease import ListElections
 from supervisor.model.messages.ring import GetRingStatus, ListMembers, MemberRow
 

@@ -26,11 +26,13 @@ from steadlib.files import write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from supervisor.base.control.messages import Request
 from supervisor.cli.backup import transfer
-from supervisor.cli.backup.entries import describe_entries
 from supervisor.cli.backup.this_host import LOCAL_KINDS
 from supervisor.cli.backup.transfer import restore
 from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.host.host_plan import (
+from supervisor.cli.options import require_supported_supervisor, send
+from supervisor.model.groups.config_diff import values_equal
+from supervisor.model.host_file.entries import describe_entries
+from supervisor.model.host_file.host_plan import (
     AppliedConfig,
     CurrentHost,
     DesiredHost,
@@ -42,8 +44,6 @@ from supervisor.cli.host.host_plan import (
     keep_group_config,
     render_host_file,
 )
-from supervisor.cli.options import require_supported_supervisor, send
-from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.messages.config import ApplyConfig, ConfigResult
 from supervisor.model.messages.config_view import KeyChange
 from supervisor.model.messages.deploy import ListRollouts

@@ -27,15 +27,15 @@ from supervisor.cli.options import (
     send,
     send_when_started,
 )
-from supervisor.cli.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
-from supervisor.cli.systemd.systemd_unit import (
+from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
+from supervisor.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
+from supervisor.systemd.systemd_unit import (
     adapt_to_selinux,
     find_unit_program,
     find_unit_root,
     render_unit,
     replace_program,
 )
-from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 
 # How long to wait for the holder to exit after all services have stopped.
 HOLDER_EXIT_TIMEOUT_S = 30.0

@@ -9,9 +9,9 @@ import click
 
 from hart.keys.cache import KeyCache
 from steadlib.cli.declare import Seconds
+from steadlib.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
 from steadlib.errors import UsageError
 from supervisor.cli.host.role_options import check_role_options
-from supervisor.cli.sections import COMMON_SECTION, get_parameter_names, option_spec, with_options
 from supervisor.feature_list import import_from_features
 from supervisor.gossip.presets import PRESETS
 from supervisor.model.lifecycle.restart_backoff import RestartBackoff

@@ -12,13 +12,13 @@ import click
 from steadlib.cli import declare
 from steadlib.cli.console import say, warn
 from steadlib.cli.options import root_option
+from steadlib.cli.sections import OTHER_SECTION
 from steadlib.errors import ConflictError, ErrorCode, ServiceError, UnavailableError, UsageError
 from steadlib.files import is_absent, make_dirs
 from steadlib.linux.account import can_switch_user, describe_missing_default_user
 from supervisor.cli.host.sup_options import RUN_OPTION_NAMES, build_run_settings, run_options
 from supervisor.cli.load_options import hidden_load_options, read_load_options
 from supervisor.cli.options import choose_root, send
-from supervisor.cli.sections import OTHER_SECTION
 from supervisor.cluster.rollout.core.document import key_of
 from supervisor.feature_list import import_from_features
 from supervisor.gossip.keys.keyring import ring_id

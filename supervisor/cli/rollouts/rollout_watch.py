@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from steadlib.cli.console import say
 from steadlib.errors import UnavailableError
-from supervisor.cli.progress_text import FailedRequests
+from supervisor.client.progress_text import FailedRequests
 from supervisor.model.messages.deploy import (
     MemberProgress,
     RolloutFailure,

@@ -21,6 +21,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_error, show_json, show_outcome, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import COMMON_SECTION, OTHER_SECTION, SECONDS, option
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.cli.backing_services.services import load_needs
@@ -33,7 +34,6 @@ from supervisor.cli.options import (
     seconds_option,
     send,
 )
-from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION, SECONDS, option
 from supervisor.cli.services.svc_status import FailedName
 from supervisor.model.messages.service import (
     AbsentService,

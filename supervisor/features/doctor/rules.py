@@ -23,8 +23,8 @@ from steadlib.sizes import format_size
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.features.doctor.capabilities.messages import HostCapabilities
 from supervisor.features.doctor.capabilities.rules import Requirements, compare
+from supervisor.model.addresses import is_usable
 from supervisor.model.messages.service_status import ServiceRow
-from supervisor.ring.addresses import is_usable
 
 PLAUSIBLE_TIME_RANGE: Final = (
     datetime(2025, 1, 1, tzinfo=UTC).timestamp(),

@@ -22,10 +22,10 @@ from steadlib.cli.console import (
 from steadlib.cli.declare import Seconds
 from steadlib.cli.duration import format_duration
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import RequestSeconds
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.cli.options import send
-from supervisor.cli.sections import RequestSeconds
 from supervisor.features.incidents.messages import (
     AddSilence,
     GetIncidentRules,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from supervisor.cli.systemd.systemd_unit import render_unit
+from supervisor.systemd.systemd_unit import render_unit
 from tests.support.lab.lab import Lab
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]

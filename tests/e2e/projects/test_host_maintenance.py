@@ -18,7 +18,7 @@ import pytest
 
 from stead.hosts.preflight import PROGRAM, SURVEY_SCRIPT, Survey
 from steadlib.linux.needrestart import NEEDRESTART_PATH
-from supervisor.cli.systemd.systemd_unit import adapt_to_selinux
+from supervisor.systemd.systemd_unit import adapt_to_selinux
 from tests.support import debian
 from tests.support.lab.deployments import DOMAIN, SECRET, deploy_greeter, fetch_pages
 from tests.support.lab.lab import PACKAGES, Lab

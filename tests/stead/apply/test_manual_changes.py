@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stead.apply.ring import Ring
 from supervisor.base.clock import format_timestamp
-from supervisor.cli.clients import sign_locally
+from supervisor.client.clients import sign_locally
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.fleet.group_states import GroupStates
 from supervisor.model.groups.config import make_config_key

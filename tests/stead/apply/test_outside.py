@@ -17,7 +17,7 @@ from supervisor.certificates.pem import new_key
 from supervisor.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
 from supervisor.fleet.messages import FleetStatus
 from supervisor.health.listeners import list_addresses
-from supervisor.ring.addresses import InterfaceAddress, Network
+from supervisor.model.addresses import InterfaceAddress, Network
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port
 

@@ -5,7 +5,7 @@ import pytest
 from stead.apply.ring import Ring
 from steadlib.errors import UnavailableError
 from supervisor.base.control.progress import FleetEvent, GroupState, get_event
-from supervisor.cli.rollout_progress import RolloutDisplay
+from supervisor.client.rollout_progress import RolloutDisplay
 from supervisor.fleet.messages import CheckFleetStatus
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply

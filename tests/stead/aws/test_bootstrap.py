@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from hart.keys.cache import generate_ring_key
 from hart.root import Root
-from stead.aws.cli.bootstrap import (
+from stead.cli.aws.bootstrap import (
     RETRY_DELAY_S,
     BootstrapSettings,
     install_ring_key,
@@ -28,9 +28,9 @@ from stead.aws.cli.bootstrap import (
 )
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import ErrorCode, ServiceError, UnavailableError
-from supervisor.cli.host.host_plan import DesiredHost
-from supervisor.cli.systemd.host_setup import SystemPaths
+from supervisor.model.host_file.host_plan import DesiredHost
 from supervisor.model.storage.announced_services import read_announced_services
+from supervisor.systemd.host_setup import SystemPaths
 from tests.support import forked
 from tests.support.aws.fake_aws import json_error, query_error
 from tests.support.aws.fake_programs import SYSTEMCTL
@@ -54,7 +54,7 @@ def host(tmp_path, monkeypatch, aws, imds):
         (tmp_path / "bin" / name).write_text(text)
         (tmp_path / "bin" / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
-    monkeypatch.setattr("stead.aws.cli.bootstrap.SYSTEM", SystemPaths(tmp_path))
+    monkeypatch.setattr("stead.cli.aws.bootstrap.SYSTEM", SystemPaths(tmp_path))
     root = Root(tmp_path / "root")
     monkeypatch.setenv("STEAD_ROOT", str(root.path))
     yield root
@@ -190,7 +190,7 @@ def test_a_package_that_appears_later_is_loaded(host, monkeypatch):
             install_package(host, WEB) if pause_s == RETRY_DELAY_S else time.sleep(pause_s)
         ),
     )
-    monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
+    monkeypatch.setattr("stead.cli.aws.bootstrap.time", fake_time)
     result = bootstrap("--create-ring-key")
     assert (result.returncode, "retrying" in result.stderr) == (0, True), result.stderr
 
@@ -215,8 +215,8 @@ def test_a_short_last_attempt_does_not_hide_a_failure(host, monkeypatch):
     step = Mock(side_effect=[ServiceError("web", "has crashed"), timeout])
     sleep = Mock()
     fake_time = SimpleNamespace(sleep=sleep, monotonic=lambda: sleep.call_count * RETRY_DELAY_S)
-    monkeypatch.setattr("stead.aws.cli.bootstrap.time", fake_time)
-    monkeypatch.setattr("stead.aws.cli.bootstrap.load_services", step)
+    monkeypatch.setattr("stead.cli.aws.bootstrap.time", fake_time)
+    monkeypatch.setattr("stead.cli.aws.bootstrap.load_services", step)
     with pytest.raises(ServiceError):
         retry_step(step, replace(make_minimal_settings(host), wait_s=RETRY_DELAY_S + 1))
     assert step.call_count == 2

@@ -7,7 +7,7 @@ from hart.installed.c_library import MANIFEST_LINE
 from hart.root import Root
 from hart.target import Target, host_target
 from stead.aws import image_glibc
-from stead.aws.cli.template import template
+from stead.cli.aws.template import template
 from tests.support.depot.simulator import ident, make_package
 
 

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from stead.aws.cli import bootstrap
 from stead.aws.role_access import build_nft_commands, render_metadata_unit
+from stead.cli.aws import bootstrap
 from steadlib.errors import ServiceError
-from supervisor.cli.systemd.host_setup import SystemPaths
+from supervisor.systemd.host_setup import SystemPaths
 from tests.support.fleet.namespaces import find_namespace_obstacle
 
 ADDRESS = "192.0.2.254"  # This replaces the metadata address inside a private network namespace.

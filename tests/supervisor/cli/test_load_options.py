@@ -8,8 +8,8 @@ import click
 import pytest
 
 import stead
+from steadlib.cli.sections import COMMON_SECTION, OTHER_SECTION
 from steadlib.errors import FormatError
-from supervisor.cli.sections import COMMON_SECTION, OTHER_SECTION
 
 # These options are flags or describe their default in prose.
 EXEMPT_OPTIONS = {"--root", "--json", "--force"}

@@ -9,9 +9,9 @@ import stead
 from hart.root import Root
 from steadlib.errors import ErrorCode
 from supervisor.base.control import client
-from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet.all_hosts import list_members
 from supervisor.cli.services import svc
+from supervisor.client.clients import TokenClient
 from supervisor.holder.main import acquire_lock
 from supervisor.model.messages.service import LoadService
 from supervisor.model.messages.service_status import ServiceRow

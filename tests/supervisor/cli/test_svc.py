@@ -11,12 +11,12 @@ import pytest
 from click.testing import CliRunner
 
 import stead
+from steadlib.cli.sections import get_parameter_names
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.messages import to_plain
 from supervisor.base.control.messages import Request
 from supervisor.cli.host import sup
 from supervisor.cli.load_options import LOAD_OPTIONS
-from supervisor.cli.sections import get_parameter_names
 from supervisor.cli.services import svc
 from supervisor.model.messages.service import (
     AbsentService,

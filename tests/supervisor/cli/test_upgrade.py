@@ -1,9 +1,9 @@
 """Tests of detecting a systemd unit that would start the old version after an upgrade."""
 
 from hart.root import Root
-from supervisor.cli.host.upgrade import is_unit_outdated
-from supervisor.cli.systemd.host_setup import SystemPaths
-from supervisor.cli.systemd.systemd_unit import render_unit
+from supervisor.client.upgrade import is_unit_outdated
+from supervisor.systemd.host_setup import SystemPaths
+from supervisor.systemd.systemd_unit import render_unit
 
 
 def test_a_unit_is_outdated_if_it_starts_another_version_on_this_root(tmp_path):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from hart.keys.format import generate_signing_pair
 from steadlib.errors import ConflictError, DeniedError, ErrorCode, ServiceError, UnavailableError
-from supervisor.cli.clients import sign_locally
+from supervisor.client.clients import sign_locally
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.errors import raises_error

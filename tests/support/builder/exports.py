@@ -9,7 +9,7 @@ from typing import Any
 import click
 from click.testing import CliRunner
 
-from supervisor.cli.systemd.systemd_unit import TEMPLATE_DIR
+from supervisor.systemd.systemd_unit import TEMPLATE_DIR
 from tests.support.builder.workshop import Workshop
 from tests.support.paths import PROJECT
 

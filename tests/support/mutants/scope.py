@@ -24,10 +24,10 @@ SOURCES = (
     "supervisor/ring/lock/core/authority.py",
     "supervisor/ring/lock/core/proofs.py",
     # The choice of a backup
-    "stead/agent/backups/*_catalog.py",
-    "stead/agent/backups/newest_backup.py",
+    "supervisor/backups/*_catalog.py",
+    "supervisor/backups/newest_backup.py",
     "stead/project/backups/lineage.py",
-    "stead/agent/backups/choice.py",
+    "supervisor/backups/choice.py",
 )
 
 TESTS = (
@@ -50,7 +50,7 @@ TESTS = (
     "tests/supervisor/ring/lock",
     "tests/stead/project/backups",
     *(
-        f"tests/stead/agent/backups/test_{name}.py"
+        f"tests/supervisor/backups/test_{name}.py"
         for name in ("backup_catalog", "log_catalog", "choice")
     ),
 )

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from stead.agent.backups.choice import Choice, Goal, Source
-from stead.agent.backups.log_catalog import LogEntry
 from stead.hosts.restore_time import LATEST
 from steadlib.errors import ConflictError, NotFoundError
+from supervisor.backups.choice import Choice, Goal, Source
+from supervisor.backups.log_catalog import LogEntry
 from supervisor.features.projects.record import Record
 from tests.support.projects.recovery_model import (
     HOSTS,

@@ -14,19 +14,19 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from stead.agent.backups.data_directory import chown_tree
-from stead.agent.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
-from stead.agent.backups.log_archive import server
-from stead.agent.backups.log_archive.archiver import Archiver, Pace
-from stead.agent.backups.log_archive.host import ArchiveHost
-from stead.agent.backups.log_archive.replay import replay
-from stead.agent.backups.log_archive.repository import LogRepository
-from stead.agent.backups.log_rules import ServerAddress
-from stead.agent.backups.programs import DiskGuard, ProgramRunner
-from stead.agent.backups.restic import Repository
-from stead.hosts.backup_location import DEFAULT_LOCATION
 from steadlib.linux.account import Account, get_current_account
+from supervisor.backups.data_directory import chown_tree
+from supervisor.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
+from supervisor.backups.log_archive import server
+from supervisor.backups.log_archive.archiver import Archiver, Pace
+from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive.replay import replay
+from supervisor.backups.log_archive.repository import LogRepository
+from supervisor.backups.log_rules import ServerAddress
+from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.restic import Repository
 from supervisor.base import clock
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from tests.support.waiting import until
 
 KEY = "backup-key"

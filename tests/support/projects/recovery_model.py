@@ -14,14 +14,14 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from stead.agent.backups import choice
-from stead.agent.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from stead.hosts import restore_time
 from stead.project.backups import backup_copy, lineage
 from stead.project.backups.backup_copy import Contents, CopyAction
 from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
 from stead.project.backups.lineage import LastDeployment, RestoreAction
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
+from supervisor.backups import choice
+from supervisor.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
 from supervisor.features.projects.record import (
     Deployment,
     Member,

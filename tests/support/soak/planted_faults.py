@@ -45,7 +45,7 @@ FAULTS = {
         Rule.ONE_LEADER,
     ),
     "restore-stops-early": PlantedFault(
-        "stead/agent/data_worker/restoring.py",
+        "supervisor/backups/worker/restoring.py",
         "        at=task.at,\n",
         "        at=task.at and task.at - 3,\n",
         steps.restore,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from supervisor.cli.systemd.host_setup import SystemPaths
+from supervisor.systemd.host_setup import SystemPaths
 
 # `systemctl show` prints the file that is named after the property.
 PROGRAM = """#!/bin/sh

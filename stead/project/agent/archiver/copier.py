@@ -17,21 +17,21 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from stead.agent.backups import copy_server
-from stead.agent.backups.backup_catalog import (
-    Snapshot,
-    choose_expired,
-    choose_missing,
-    is_maintenance_due,
-)
-from stead.agent.backups.copy_server import Summary
-from stead.agent.backups.programs import DiskGuard
-from stead.agent.backups.restic import Repository
 from steadlib.cli.console import say, warn
 from steadlib.errors import DeniedError, SteadError, StorageError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
+from supervisor.backups import copy_server
+from supervisor.backups.backup_catalog import (
+    Snapshot,
+    choose_expired,
+    choose_missing,
+    is_maintenance_due,
+)
+from supervisor.backups.copy_server import Summary
+from supervisor.backups.programs import DiskGuard
+from supervisor.backups.restic import Repository
 from supervisor.base import clock
 from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.backup_state import DAY_S

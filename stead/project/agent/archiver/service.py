@@ -16,12 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from stead.agent.backups.copy_server import CopyServer
-from stead.agent.backups.log_archive.archiver import Archiver as LogArchiver
-from stead.agent.backups.log_rules import ServerAddress
-from stead.agent.backups.programs import run_guarded
 from stead.agent.control import send
-from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.preflight import PROGRAM
 from stead.project.agent.archiver.copier import Copier, Source
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
@@ -29,8 +24,13 @@ from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir, load_record
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
+from supervisor.backups.copy_server import CopyServer
+from supervisor.backups.log_archive.archiver import Archiver as LogArchiver
+from supervisor.backups.log_rules import ServerAddress
+from supervisor.backups.programs import run_guarded
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
 from supervisor.features.projects.messages import ArchiverView, GetArchiverView
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import KEY_FILE
 
 POLL_S: Final = 5.0

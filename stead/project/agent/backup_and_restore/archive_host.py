@@ -1,8 +1,8 @@
 """The log archive of a project, whose generation is in the project's record."""
 
-from stead.agent.backups.log_archive.host import ArchiveHost
 from stead.hosts.protocol import JOURNAL_FILE
 from stead.project.agent.projects import load_record
+from supervisor.backups.log_archive.host import ArchiveHost
 
 
 class ProjectArchiveHost(ArchiveHost):

@@ -10,9 +10,6 @@ from functools import partial
 from msgspec.structs import asdict
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.agent.backups import databases
-from stead.agent.backups.backup_job import Subject, record_run, run_steps
-from stead.agent.backups.backup_settings import APPLICATION, BackupSettings
 from stead.agent.control import send
 from stead.project.agent import group_state
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
@@ -21,6 +18,9 @@ from stead.project.agent.backup_and_restore.project_packages import find_package
 from stead.project.agent.projects import load_record
 from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.errors import ConflictError
+from supervisor.backups import databases
+from supervisor.backups.backup_job import Subject, record_run, run_steps
+from supervisor.backups.backup_settings import APPLICATION, BackupSettings
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import GetStatus
 

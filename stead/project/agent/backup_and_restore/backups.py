@@ -13,9 +13,6 @@ import secrets
 
 from msgspec.structs import asdict
 
-from stead.agent.backups.backup_catalog import ListedBackup, describe_backup
-from stead.agent.backups.data_set import DataSet
-from stead.agent.backups.databases import SERVERS
 from stead.agent.channel import Channel
 from stead.agent.commands import pack
 from stead.hosts.backup_access import create_ssh_key
@@ -23,6 +20,9 @@ from stead.hosts.operations import Pack
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus
+from supervisor.backups.backup_catalog import ListedBackup, describe_backup
+from supervisor.backups.data_set import DataSet
+from supervisor.backups.databases import SERVERS
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
 

@@ -24,12 +24,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.agent.backups.data_directory import Exchange
-from stead.agent.backups.databases import is_loaded
 from stead.agent.channel import Channel
 from stead.agent.control import send
 from stead.agent.lock import take_lock
-from stead.agent.root import ROOT
 from stead.hosts.operations import ListVersions
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
@@ -51,9 +48,10 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
 from steadlib.polling import poll_until
+from supervisor.backups.data_directory import Exchange
+from supervisor.backups.databases import is_loaded
 from supervisor.base import clock
-from supervisor.cli.systemd.host_setup import run_system_command
-from supervisor.cli.systemd.systemd_unit import SELINUX_LAUNCHER
+from supervisor.client.local_root import ROOT
 from supervisor.features.projects.data_marks import DataMark, iter_marks
 from supervisor.features.projects.services import (
     OUTCOMES_GROUP,
@@ -67,6 +65,8 @@ from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.service import LoadService, LoadSpec, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.systemd.host_setup import run_system_command
+from supervisor.systemd.systemd_unit import SELINUX_LAUNCHER
 
 SERVICE_TIMEOUT_S: Final = 300  # The timeout for starting or stopping a service.
 # The timeout for resuming a service after a rollback. It is short because an application that has

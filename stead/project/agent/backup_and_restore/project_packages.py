@@ -8,9 +8,6 @@ from pathlib import Path
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.agent import commands
-from stead.agent.backups import databases
-from stead.agent.backups.backup_settings import APPLICATION
-from stead.agent.backups.kept_packages import link
 from stead.agent.channel import Channel
 from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
 from stead.hosts.protocol import PACKAGES_DIR
@@ -18,6 +15,9 @@ from stead.project.agent import keys, projects
 from stead.project.agent_protocol import operations
 from steadlib.errors import NotFoundError
 from steadlib.files import make_dirs
+from supervisor.backups import databases
+from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.kept_packages import link
 
 
 def find_packages(service: str) -> dict[str, InstalledPackage]:

@@ -14,13 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from stead.agent import commands
-from stead.agent.backups import kept_packages
-from stead.agent.backups.log_archive.repository import LogRepository
-from stead.agent.backups.log_catalog import LOG_SUFFIX
-from stead.agent.backups.programs import DiskGuard
-from stead.agent.backups.restic import Repository
 from stead.agent.channel import Channel
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore import project_packages
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
@@ -31,6 +25,12 @@ from stead.project.agent_protocol.operations import RepositoryAccess
 from stead.project.agent_protocol.replies import BackupReleases, SourceContents
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
 from steadlib.messages import from_plain
+from supervisor.backups import kept_packages
+from supervisor.backups.log_archive.repository import LogRepository
+from supervisor.backups.log_catalog import LOG_SUFFIX
+from supervisor.backups.programs import DiskGuard
+from supervisor.backups.restic import Repository
+from supervisor.model.backups.backup_location import BackupPlace
 
 # restic writes these in the opposite order, so each snapshot that is sent has all of its data.
 REPOSITORY_PARTS: Final = ("config", "keys", "snapshots", "index", "data")

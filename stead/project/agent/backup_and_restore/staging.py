@@ -8,17 +8,17 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-from stead.agent.backups.backup_settings import StagedBackup
-from stead.agent.backups.database_backups import sqlite
-from stead.agent.backups.log_archive.repository import LogRepository
-from stead.agent.backups.staging import RESTORE_PURPOSE, StagingArea
 from stead.agent.channel import Channel
 from stead.hosts.protocol import JOURNAL_FILE, PROJECTS_DIR
 from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol.operations import DiscardStaged, RepositoryAccess, StageBackup
-from supervisor.cli.systemd.host_setup import add_user
+from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.database_backups import sqlite
+from supervisor.backups.log_archive.repository import LogRepository
+from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
+from supervisor.systemd.host_setup import add_user
 
 
 def open_area(service: str, origin: str = "") -> StagingArea:

@@ -19,7 +19,7 @@ from steadlib.errors import StorageError
 from steadlib.listing import summarize_names
 from supervisor.cli.host.sup import require_root_user
 from supervisor.cli.options import choose_root
-from supervisor.cli.systemd.host_setup import SYSTEM
+from supervisor.systemd.host_setup import SYSTEM
 
 
 @declare.command(

@@ -16,8 +16,6 @@ from typing import Final, NamedTuple
 
 from hart.runtime.database_data import read_extensions
 from hart.runtime.postgresql_variant import POSTGRESQL
-from stead.agent.backups.database_backups import postgresql
-from stead.agent.backups.programs import DiskGuard, ProgramRunner
 from stead.agent.channel import Channel
 from stead.hosts.database import sql_script
 from stead.hosts.database.operations import (
@@ -37,6 +35,8 @@ from stead.project.agent.database_access.servers import (
 from stead.project.agent.projects import ensure_project_dir
 from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError
 from steadlib.limits import MIB
+from supervisor.backups.database_backups import postgresql
+from supervisor.backups.programs import DiskGuard, ProgramRunner
 
 LOADED: Final = "stead_import"
 DROP_LOADED: Final = f"DROP DATABASE IF EXISTS {LOADED} WITH (FORCE)"

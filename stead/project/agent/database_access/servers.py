@@ -11,12 +11,7 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
-from stead.agent.backups import databases
-from stead.agent.backups.backup_settings import GroupSettings
-from stead.agent.backups.database_backups import mariadb, postgresql, redis
-from stead.agent.backups.programs import DiskGuard, ProgramRunner
 from stead.agent.channel import Channel
-from stead.agent.root import ROOT
 from stead.hosts.database.operations import (
     BoundDatabase,
     DatabaseLogin,
@@ -32,6 +27,11 @@ from stead.project.agent_protocol.database_operations import (
     PostgresqlRelease,
 )
 from steadlib.errors import ConflictError, NotFoundError
+from supervisor.backups import databases
+from supervisor.backups.backup_settings import GroupSettings
+from supervisor.backups.database_backups import mariadb, postgresql, redis
+from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.client.local_root import ROOT
 from supervisor.service.data.database_releases import find_release_for_data
 
 

@@ -10,9 +10,6 @@ from typing import Final
 from hart.image.rules import CACHE_PATH
 from hart.image.settings import is_within
 from hart.image.store import ImageStore
-from stead.agent.backups.database_backups import mariadb, postgresql, redis, sqlite
-from stead.agent.backups.programs import ProgramRunner
-from stead.agent.root import ROOT
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.database_access.servers import create_runner
 from stead.project.agent_protocol.database_operations import (
@@ -20,6 +17,9 @@ from stead.project.agent_protocol.database_operations import (
     FindSqliteFile,
     GetDatabaseUsage,
 )
+from supervisor.backups.database_backups import mariadb, postgresql, redis, sqlite
+from supervisor.backups.programs import ProgramRunner
+from supervisor.client.local_root import ROOT
 
 TIMEOUT: Final = ("timeout", "5")  # A server that hangs must not delay `stead status`.
 # Stead's own sessions use the Unix socket, and the tables of extensions are not the application's.

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from stead.agent.backups.log_rules import FLEET_SAVE_S, SAVE_READS, SAVE_WRITES_AND_LISTS
 from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, DISK_GIB
 from stead.aws.template.settings import StackSettings
+from supervisor.backups.log_rules import FLEET_SAVE_S, SAVE_READS, SAVE_WRITES_AND_LISTS
 
 HOURS: Final = 730
 GIB_MONTH: Final = 0.08

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from stead.aws.cli import image, template
 from stead.aws.template.stack import build_fleet_template
+from stead.cli.aws import image, template
 from supervisor.features.clouds.aws.permissions import load_permissions
 from tests.support.aws.fleets import ELB_ARN_PREFIX, FLEETS, SHA256
 from tests.support.aws.stack_group import render_user_data

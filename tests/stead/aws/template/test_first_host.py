@@ -33,8 +33,8 @@ STEAD = """#!{python}
 import sys
 from pathlib import Path
 sys.path.insert(0, "{project}")
-from stead.aws.cli import bootstrap
-from supervisor.cli.systemd.host_setup import SystemPaths
+from stead.cli.aws import bootstrap
+from supervisor.systemd.host_setup import SystemPaths
 bootstrap.SYSTEM = SystemPaths(Path("{folder}"))
 import stead
 if sys.argv[1:3] == ["sup", "run"]:

@@ -1,9 +1,9 @@
 import pytest
 
-from stead.agent.backups.backup_settings import GroupSettings
 from stead.hosts.database.operations import BoundDatabase
 from stead.project.agent.database_access.servers import find_bound_password
 from steadlib.errors import NotFoundError
+from supervisor.backups.backup_settings import GroupSettings
 
 STORED = {"password": {"secret": "ring:db.default/key"}}
 

@@ -3,9 +3,9 @@
 import pytest
 
 from hart.root import Root
-from stead.agent.backups import data_directory
 from stead.project.agent import cleanup, data_files
 from stead.project.agent_protocol.operations import DeleteSecrets, ListDataFiles
+from supervisor.backups import data_directory
 from tests.support.packages.image_volumes import create_service, run_instance
 
 

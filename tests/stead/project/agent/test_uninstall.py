@@ -16,7 +16,7 @@ from hart.root import Root
 from stead.project.agent import uninstall
 from stead.project.agent.uninstall import find_installation, remove_stead
 from steadlib.errors import ConflictError, NotFoundError, ServiceError
-from supervisor.cli.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPaths
+from supervisor.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPaths
 from tests.support.supervisor.fake_system import make_system, read_commands
 from tests.support.supervisor.real_supervisor import install_package
 

@@ -8,13 +8,6 @@ holds what a command knows about the current generation.
 import pytest
 from msgspec.structs import replace
 
-from stead.agent.backups.backup_catalog import Snapshot, choose_expired
-from stead.agent.backups.newest_backup import (
-    LISTED_BACKUPS_MAX,
-    Lineage,
-    choose_backup,
-    format_listing,
-)
 from stead.project.backups.lineage import (
     LastDeployment,
     RestoreAction,
@@ -22,6 +15,13 @@ from stead.project.backups.lineage import (
     describe_lineage,
     find_newer_data,
     list_hosts_to_consult,
+)
+from supervisor.backups.backup_catalog import Snapshot, choose_expired
+from supervisor.backups.newest_backup import (
+    LISTED_BACKUPS_MAX,
+    Lineage,
+    choose_backup,
+    format_listing,
 )
 from supervisor.features.projects.record import (
     Deployment,

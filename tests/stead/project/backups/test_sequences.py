@@ -7,8 +7,8 @@ each inject a bug into the production code, to prove that the models detect it.
 import pytest
 from msgspec.structs import replace
 
-from stead.agent.backups import choice
 from stead.project.backups import backup_copy, lineage
+from supervisor.backups import choice
 from supervisor.model.backups.backup_state import BackupState
 from tests.support.projects.archive_model import run_archive_sequence
 from tests.support.projects.recovery_model import run_sequence

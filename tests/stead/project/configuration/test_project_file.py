@@ -7,11 +7,11 @@ import tomllib
 
 import pytest
 
-from stead.hosts.backup_location import BackupPlace
 from stead.hosts.login import Login
 from stead.project.configuration import project_directory
 from stead.project.configuration.project_file import derive_project_name, parse, with_values
 from steadlib.errors import InputError, NotFoundError
+from supervisor.model.backups.backup_location import BackupPlace
 
 PROJECT_FILE = """# our shop
 name = "shop"

@@ -21,9 +21,9 @@ from steadlib.wire import encode
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.api.commands.table import run_handler
 from supervisor.base import clock
-from supervisor.cli.clients import TokenClient
 from supervisor.cli.fleet import all_hosts
 from supervisor.cli.rings.ring import format_ring_status, ring_members
+from supervisor.client.clients import TokenClient
 from supervisor.gossip.keys import key_rotation
 from supervisor.gossip.keys.key_rotation import MISSED_ROTATION_ERROR
 from supervisor.gossip.messages import MemberHealth

@@ -10,8 +10,8 @@ import pytest
 from hart.keys.cache import KeyCache, generate_signing_pair
 from hart.root import Root
 from steadlib.errors import FormatError
-from supervisor.cli.backup.entries import EntryId, EntryKind, Restoration, Value
 from supervisor.cli.backup.this_host import build_account_commands, read_local_entries, restore
+from supervisor.model.host_file.entries import EntryId, EntryKind, Restoration, Value
 
 
 def test_restored_account_keeps_its_uid_and_gid_if_they_are_free() -> None:

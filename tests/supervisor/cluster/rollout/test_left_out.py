@@ -6,7 +6,7 @@ import pytest
 
 from steadlib.limits import ROLLOUT_UNPACKED_MEMBERS_MAX
 from supervisor.base.control.progress import warning
-from supervisor.cli.rollout_progress import show_progress
+from supervisor.client.rollout_progress import show_progress
 from supervisor.cluster.rollout.core import document
 from supervisor.cluster.rollout.core.document import Result, Rollout, RolloutOutcome, RosterEntry
 from supervisor.cluster.rollout.core.target import ANY_STATE

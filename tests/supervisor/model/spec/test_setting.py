@@ -10,8 +10,12 @@ from hypothesis import strategies as st
 from stead.cli.generate import render_spec_reference
 from steadlib.errors import FormatError
 from steadlib.messages import from_plain
-from supervisor.cli.host.host_plan import get_non_default_fields, parse_service, plan_service_steps
 from supervisor.cli.load_options import load_options, read_load_options
+from supervisor.model.host_file.host_plan import (
+    get_non_default_fields,
+    parse_service,
+    plan_service_steps,
+)
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.spec.setting import LIVE

@@ -12,7 +12,7 @@ from itertools import count
 from typing import Final
 
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.cli.clients import sign_locally
+from supervisor.client.clients import sign_locally
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.fleet import RING, Fleet

@@ -37,8 +37,8 @@ from supervisor.gossip.presets import PRESETS
 from supervisor.health import listeners
 from supervisor.health.symptoms.host_watch import HostWatch
 from supervisor.holder.client.connection import HolderClient
+from supervisor.model.addresses import Network
 from supervisor.ring import own_address
-from supervisor.ring.addresses import Network
 from supervisor.service import site_probe
 from supervisor.service.depot.depot_access import Depots
 from supervisor.service.run import port_owner_lookup

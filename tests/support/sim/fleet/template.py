@@ -8,10 +8,11 @@ from contextlib import redirect_stderr
 from dataclasses import replace
 from typing import Any
 
-from stead.aws.cli.template import render_operators, render_service_table
 from stead.aws.template.fleet import Fleet as Stack
 from stead.aws.template.user_data import OPERATORS_FILE, list_supervisor_options
-from supervisor.cli.host import host_plan, sup_run
+from stead.cli.aws.template import render_operators, render_service_table
+from supervisor.cli.host import sup_run
+from supervisor.model.host_file import host_plan
 from supervisor.model.lock.operators_file import parse_operators
 from tests.support.sim.fleet.aws import SNAPSHOT_URL
 

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stead.agent.backups import programs
-from stead.agent.backups.copy_server import CopyServer, format_authorization
-from stead.agent.backups.programs import DiskGuard
-from stead.agent.backups.restic import Repository
 from stead.project.agent.archiver.copier import Copier, Source
 from steadlib.errors import DeniedError, UnavailableError
+from supervisor.backups import programs
+from supervisor.backups.copy_server import CopyServer, format_authorization
+from supervisor.backups.programs import DiskGuard
+from supervisor.backups.restic import Repository
 
 KEY = "key"
 

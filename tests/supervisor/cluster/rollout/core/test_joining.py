@@ -17,8 +17,6 @@ import pytest
 from hart.ident import Ident
 from hart.root import Root
 from steadlib.errors import InputError
-from supervisor.cli.backup.entries import EntryId, EntryKind, HostEntries
-from supervisor.cli.host import host_plan
 from supervisor.cli.host.sup_run import preload_service
 from supervisor.cluster.census_sync import CensusSync
 from supervisor.cluster.rollout.core.document import QuarantinedRelease, Result, Rollout
@@ -26,6 +24,8 @@ from supervisor.cluster.rollout.core.joining import choose_first_state
 from supervisor.cluster.rollout.core.proposal import RolloutCandidate
 from supervisor.cluster.rollout.core.target import ANY_STATE, RolloutTarget
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
+from supervisor.model.host_file import host_plan
+from supervisor.model.host_file.entries import EntryId, EntryKind, HostEntries
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.model.storage.announced_services import announce

@@ -1,0 +1,213 @@
+"""Manage a service's data directory and the working directories that a restore needs.
+
+Restored data is staged on the same file system as the live data, and the two are swapped using only
+renames. The swap is therefore immediate, needs no extra space, and can be reverted no matter where
+it was interrupted.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from hart.image.owners import transfer_owner
+from hart.runtime.local_files import NON_DATA_ENTRIES, WORK_DIR_NAME
+from steadlib.errors import ConflictError
+from steadlib.files import fsync_dir, make_dirs, walk
+from steadlib.linux.account import Account
+from supervisor.client.local_root import ROOT
+
+SCRATCH_ROOT: Final = ROOT.path / "scratch"
+
+
+class DataDirectory(Struct, frozen=True, kw_only=True):
+    """A service's data directory.
+
+    Data is staged in `scratch`. Data that a restore has replaced is kept in `replaced_data_dir`.
+    """
+
+    name: str
+    path: Path
+    scratch: Path
+    replaced_data_dir: Path
+
+    @classmethod
+    def locate(cls, private_dir: Path, name: str) -> DataDirectory:
+        """Return the data directory of the service `name`.
+
+        Replaced data goes to `private_dir`. If the data is on a separate mount, the working
+        directories are placed inside the data directory instead.
+        """
+        path = (ROOT.service(name) / "data").resolve()
+        if can_rename(SCRATCH_ROOT, path) and can_rename(private_dir, path):
+            return cls(
+                name=name,
+                path=path,
+                scratch=SCRATCH_ROOT / name,
+                replaced_data_dir=private_dir,
+            )
+        require_own(path / WORK_DIR_NAME)
+        return cls(
+            name=name,
+            path=path,
+            scratch=path / WORK_DIR_NAME / "scratch",
+            replaced_data_dir=path / WORK_DIR_NAME,
+        )
+
+    def make_scratch(self, purpose: str, owner: Account | None = None) -> Path:
+        """Create an empty directory that is accessible only to `owner` (root by default)."""
+        scratch_root = self.scratch.parent
+        # Create the parents of the scratch root first, with a mode that the service can read.
+        is_inside_data = scratch_root.name == WORK_DIR_NAME
+        make_dirs(self.path.parent if is_inside_data else scratch_root.parent, mode=0o755)
+        make_dirs(scratch_root, mode=0o711)
+        require_own(scratch_root)
+        make_dirs(self.scratch, mode=0o711)
+        self.remove_scratch(purpose)
+        directory = self.scratch / purpose
+        directory.mkdir(mode=0o700)
+        if owner is not None and owner.owner:
+            uid, gid = owner.owner
+            os.chown(directory, uid, gid)
+        return directory
+
+    def remove_scratch(self, purpose: str) -> None:
+        shutil.rmtree(self.scratch / purpose, ignore_errors=True)
+
+    def list_files(self) -> Iterator[str]:
+        """Yield the relative paths of regular files."""
+        for parent, children, names in os.walk(self.path):
+            if Path(parent) == self.path:
+                children[:] = [name for name in children if name not in NON_DATA_ENTRIES]
+            paths = (Path(parent, name) for name in sorted(names))
+            yield from (
+                str(path.relative_to(self.path))
+                for path in paths
+                if not path.is_symlink() and path.is_file()
+            )
+
+    def check_replaceable(self) -> None:
+        """Raise ConflictError if the data cannot be replaced or the service could not restart."""
+        if (link := ROOT.service(self.name) / "data").is_symlink():
+            advice = (
+                "replace the link with a directory and a bind mount: "
+                f"mount --bind {self.path} {link}"
+            )
+            raise ConflictError(
+                str(link),
+                f"is a symbolic link, which would prevent {self.name} from restarting",
+                next=advice,
+            )
+        for parent, children, _ in os.walk(self.path):
+            for path in (Path(parent, name) for name in children):
+                if not path.is_symlink() and not can_rename(path, self.path):
+                    raise ConflictError(
+                        str(path),
+                        "is a mount point, so a restore cannot replace it",
+                        next="unmount it during the restore",
+                    )
+
+
+def require_own(path: Path) -> None:
+    """Raise ConflictError if a working directory exists, but another user has put it there."""
+    if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
+        cause = "was not created by Stead, but Stead needs this path"
+        raise ConflictError(str(path), cause, next="rename it")
+
+
+def can_rename(source: Path, target: Path) -> bool:
+    """Return whether two directories are on the same mount.
+
+    If a directory does not exist, its nearest existing parent is used.
+    """
+    source_dir = find_existing_ancestor(source)
+    target_dir = find_existing_ancestor(target)
+    name = f".stead-{os.urandom(8).hex()}"
+    try:
+        # The file does not exist, but the kernel compares the mounts before looking it up.
+        (source_dir / name).rename(target_dir / name)
+    except OSError as error:
+        return error.errno != errno.EXDEV
+    return True
+
+
+def find_existing_ancestor(path: Path) -> Path:
+    """Return `path` if it exists, and otherwise its nearest existing parent."""
+    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
+
+
+def chown_tree(directory: Path, account: Account) -> None:
+    """Change the owner of a directory recursively.
+
+    This is needed because a service's user can have a different UID on each host. The other
+    users of an image keep their IDs in the image.
+    """
+    if account.owner:
+        uid, gid = account.owner
+        for path in (str(directory), *(entry.path for _, entry in walk(directory))):
+            status = os.lstat(path)
+            owner = transfer_owner((status.st_uid, status.st_gid), (uid, gid))
+            os.chown(path, *owner, follow_symlinks=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Exchange:
+    """A reversible swap that replaces the contents of `data` with the contents of `staged`.
+
+    The old contents are moved to `former`. The `data` directory itself is never renamed, because it
+    may be a mount point.
+    """
+
+    data: Path
+    staged: Path
+    former: Path
+
+    @property
+    def _marker(self) -> Path:
+        """A marker file that exists while `data` holds none of its old contents."""
+        return self.staged.with_name(f"{self.staged.name}.exchanged")
+
+    def apply(self) -> None:
+        if not self.data.exists():
+            make_dirs(self.data.parent, mode=0o755)
+            self.data.mkdir(0o700)
+            os.chown(self.data, self.staged.stat().st_uid, self.staged.stat().st_gid)
+        make_dirs(self.former, mode=0o700)
+        move_entries(self.data, self.former)
+        self._marker.touch()
+        fsync_dir(self._marker.parent)
+        move_entries(self.staged, self.data)
+
+    def revert(self) -> None:
+        """Undo a complete or partial `apply`. This method is idempotent."""
+        if self._marker.exists():
+            move_entries(self.data, self.staged)
+            self._marker.unlink()
+            fsync_dir(self._marker.parent)
+        if self.former.exists():
+            move_entries(self.former, self.data)
+            self.former.rmdir()
+
+    def preserve_reverted_data(self) -> Path:
+        """Move the data that `revert` swapped out next to `former`, and return its location."""
+        directory = self.former.parent.with_name(f"{self.former.parent.name}.rolled-back")
+        if self.staged.exists():
+            make_dirs(directory, mode=0o700)
+            self.staged.rename(directory / self.former.name)
+            fsync_dir(directory)
+        return directory
+
+
+def move_entries(source: Path, target: Path) -> None:
+    for entry in sorted(source.iterdir()):
+        if entry.name not in NON_DATA_ENTRIES:
+            entry.rename(target / entry.name)
+    fsync_dir(source)
+    fsync_dir(target)

@@ -1,0 +1,315 @@
+"""Read the backups of a fleet's service, stage one of them, and switch to the staged data.
+
+A *generation* is one line of the data, which each restore or move begins anew. PostgreSQL's data
+comes from its archived *log* if that reaches further than the chosen backup.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from hart.runtime.local_files import is_data_dir_empty
+from stead.hosts.restore_time import LATEST, describe_moment
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
+from steadlib.files import make_dirs
+from steadlib.listing import summarize_names
+from supervisor.backups import choice, databases, kept_packages, log_catalog
+from supervisor.backups.backup_catalog import Snapshot
+from supervisor.backups.backup_settings import APPLICATION, StagedBackup
+from supervisor.backups.data_directory import Exchange
+from supervisor.backups.data_set import DataSet
+from supervisor.backups.database_backups.postgresql import DATA_SUBDIRECTORY
+from supervisor.backups.log_archive.repository import open_log_repository
+from supervisor.backups.log_catalog import LogEntry, Recovery
+from supervisor.backups.newest_backup import Lineage
+from supervisor.backups.programs import DiskGuard
+from supervisor.backups.restic import COPIES_DIR, Repository
+from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
+from supervisor.backups.worker.workspace import (
+    ServiceArchiveHost,
+    ServiceSettings,
+    get_place,
+    open_data_set,
+)
+from supervisor.base import clock
+from supervisor.client.local_root import ROOT
+from supervisor.model.backups.generations import format_generation
+from supervisor.model.backups.tasks import (
+    BackupRow,
+    Catalog,
+    ListBackups,
+    NewestBackup,
+    ReadCheckpoint,
+    ReadGeneration,
+    ReadNewestBackup,
+    RestorePoint,
+    Stage,
+    Switch,
+    Task,
+)
+
+EMPTY_PURPOSE: Final = "empty"
+# More damaged backups in a row mean that the repository is broken.
+READ_ATTEMPTS_MAX: Final = 5
+
+
+def _list_snapshots(repository: Repository) -> list[Snapshot]:
+    with suppress(NotFoundError):
+        return repository.list_snapshots()
+    return []
+
+
+def list_backups(task: ListBackups) -> Catalog:
+    data, place = open_data_set(task), get_place(task)
+    tests = data.read_state().tests
+    rows = [
+        BackupRow(
+            id=snapshot.id,
+            at=snapshot.at,
+            host=snapshot.host,
+            generation=snapshot.generation,
+            complete=snapshot.is_complete,
+            test_passed=tests.get(snapshot.id),
+            needs_log=snapshot.needs_log,
+            is_own=bool(task.owner) and snapshot.owner == task.owner,
+        )
+        for snapshot in _list_snapshots(data.open_repository(place))
+    ]
+    ranges = log_catalog.list_ranges(open_log_repository(data, place).list_entries())
+    return Catalog(backups=rows, log_ranges=[(item.since, item.until) for item in ranges])
+
+
+def read_checkpoint(task: ReadCheckpoint) -> int:
+    snapshots = _list_snapshots(open_data_set(task).open_repository(get_place(task)))
+    return max((item.checkpoint for item in snapshots if item.owner == task.owner), default=0)
+
+
+def read_generation(task: ReadGeneration) -> int:
+    data, place = open_data_set(task), get_place(task)
+    snapshots = _list_snapshots(data.open_repository(place))
+    entries = open_log_repository(data, place).list_entries()
+    source = choice.Source(name=place, snapshots=snapshots, log=entries)
+    return choice.find_newest_generation([source])
+
+
+@contextmanager
+def _borrow_data_set(task: Task[Any]) -> Iterator[DataSet]:
+    """Yield a data set whose key does not stay on this host, which may not run the service."""
+    make_dirs(ROOT.artifacts, mode=0o755)
+    with tempfile.TemporaryDirectory(prefix=".backup-", dir=ROOT.artifacts) as directory:
+        yield open_data_set(task, Path(directory))
+
+
+def read_newest_backup(task: ReadNewestBackup) -> NewestBackup | None:
+    with _borrow_data_set(task) as data:
+        repository = data.open_repository(get_place(task))
+        if not (snapshots := _list_snapshots(repository)):
+            if not (task.dry_run or repository.is_local):
+                repository.create()
+            return None
+        newest_first = sorted(snapshots, key=choice.rank_backup, reverse=True)
+        read = partial(_read_backup, task, repository, data.directory)
+        return read_first_intact(newest_first, read)
+
+
+def read_first_intact(
+    snapshots: Sequence[Snapshot], read: Callable[[Snapshot], NewestBackup]
+) -> NewestBackup:
+    """Pass over damaged backups, which would otherwise prevent the replacement of a lost host."""
+    errors: list[SteadError] = []
+    for snapshot in snapshots[:READ_ATTEMPTS_MAX]:
+        try:
+            backup = read(snapshot)
+        except (NotFoundError, UnavailableError) as error:
+            errors.append(error)
+        else:
+            return msgspec.structs.replace(backup, problem=errors[0].cause if errors else "")
+    errors[0].next = (
+        "try again; if the repository is damaged, repair it with restic, or rename its directory "
+        "to continue without its data and secrets"
+    )
+    raise errors[0]
+
+
+def _read_backup(
+    task: ReadNewestBackup, repository: Repository, target: Path, snapshot: Snapshot
+) -> NewestBackup:
+    saved_dir, guard = repository.find_saved_dir(snapshot), DiskGuard(target)
+    path = saved_dir / COPIES_DIR / "settings.json"
+    text = repository.download(snapshot.id, path, target, guard).read_bytes()
+    settings = msgspec.json.decode(text, type=ServiceSettings)
+    if not task.dry_run:
+        path = saved_dir / kept_packages.DIRECTORY
+        packages = repository.download(snapshot.id, path, target, guard)
+        for archive in packages.glob("*.hart"):  # A host verifies them when it installs them.
+            kept_packages.link(archive.name, [packages], ROOT.artifacts)
+    return NewestBackup(at=snapshot.at, has_data=settings.has_data, group=settings.group)
+
+
+# --- Staging
+
+
+class Selection(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the data comes from: the log, or else a backup."""
+
+    recovery: Recovery | None = None
+    backup: Snapshot | None = None
+
+    def describe(self, newest_generation: int) -> RestorePoint:
+        at = self.backup.dumped_at if self.backup else 0.0
+        return RestorePoint(
+            backup_id=self.backup.id if self.backup else "",
+            at=self.recovery.until if self.recovery else at,
+            host=self.backup.host if self.backup else "",
+            is_from_log=self.recovery is not None,
+            newest_generation=newest_generation,
+        )
+
+
+def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> Selection | None:
+    """Return the data that a task asks for, or None if the location has none."""
+    # A generation counts only once it can be restored.
+    usable = {snapshot.generation for snapshot in snapshots}
+    usable.update(recovery.generation for recovery in log_catalog.list_recoveries(entries))
+    if not usable:
+        return None
+    source = choice.Source(
+        name="the backup location",
+        snapshots=snapshots,
+        log=[entry for entry in entries if entry.generation in usable],
+        is_remote=True,
+    )
+    if not snapshots and not task.backup_id:
+        moment = None if task.at == LATEST else task.at
+        if (recovery := log_catalog.choose_recovery(source.log, moment)) is None:
+            raise choice.build_refusal([source], moment or 0.0)
+        return Selection(recovery=recovery)
+    last_id = max(snapshots, key=choice.rank_backup).id if snapshots else ""
+    goal = choice.Goal(
+        service=task.service,
+        known=Lineage(generation=max(usable), base_backup=last_id, has_turns=True),
+        backup_id=task.backup_id,
+        at=task.at,
+        first_backup=last_id,
+    )
+    chosen = choice.choose([source], goal)
+    if chosen.is_short and task.at != LATEST and not task.allows_differences:
+        reached = describe_moment(chosen.database_moment)
+        cause = f"needs PostgreSQL's log, which is only archived until {reached}"
+        raise ConflictError(f"backup {chosen.backup.id}", cause, next="to accept that: --partial")
+    if chosen.log is not None:
+        return Selection(recovery=chosen.log.recovery)
+    return Selection(backup=chosen.earlier_dump or chosen.backup)
+
+
+def stage(task: Stage) -> RestorePoint | None:
+    data, place = open_data_set(task), get_place(task)
+    if task.login is not None:
+        with suppress(SteadError):  # The location has what the archiver has saved so far.
+            ServiceArchiveHost(data, place, 0, task.login).save_spool(place)
+    repository, log = data.open_repository(place), open_log_repository(data, place)
+    snapshots = _list_snapshots(repository)
+    entries = log.list_entries() if task.kind == "postgresql" and not task.is_separate else []
+    if (selection := select(task, snapshots, entries)) is None:
+        return None
+    source = choice.Source(name=place, snapshots=snapshots, log=entries)
+    point = selection.describe(choice.find_newest_generation([source]))
+    if task.dry_run:
+        return point
+    area = StagingArea(data, RESTORE_PURPOSE, data.directory)
+    if selection.recovery is not None:
+        area = replace(area, log=(log, selection.recovery))
+    directory = data.locate(task.service)
+    directory.check_replaceable()
+    with data.lock(), area.discard_after_failure():
+        staged = _stage_selection(task, area, repository, selection)
+    os.sync()
+    return msgspec.structs.replace(
+        point,
+        at=staged.replayed_until or point.at,
+        has_data=not is_data_dir_empty(area.get_staged_path(directory)),
+        notes=[*staged.problems, *staged.differences, *staged.log_notes, *staged.version_changes],
+    )
+
+
+def _stage_selection(
+    task: Stage, area: StagingArea, repository: Repository, selection: Selection
+) -> StagedBackup:
+    if (backup := selection.backup) is None:
+        say("replaying PostgreSQL's log in a new server")
+        staged = area.stage_log(databases.find_release(task.service, task.release))
+    else:
+        area = replace(area, saved_dir=repository.find_saved_dir(backup))
+        staged = area.stage(repository, backup.id, {task.service: task.release}, say=say)
+    require_complete(task, staged, backup)
+    directory = area.data.locate(task.service)
+    if APPLICATION in staged.releases and not (task.kind or staged.folders):
+        directory.make_scratch(RESTORE_PURPOSE)  # A job that has never run has no directory.
+        area.get_staged_path(directory).mkdir()
+    if not area.get_staged_path(directory).exists():
+        raise ConflictError(
+            f"the backup of {task.service}",
+            "was made with another kind of package, whose data this one cannot use",
+            next="give the service its former package, or another name",
+        )
+    return staged
+
+
+def require_complete(task: Stage, staged: StagedBackup, backup: Snapshot | None) -> None:
+    problems = staged.list_problems(is_complete=backup is None or backup.is_complete)
+    if (gaps := [*problems, *staged.differences]) and not task.allows_differences:
+        raise ConflictError(
+            f"the backup of {task.service}",
+            f"cannot be restored completely: {summarize_names(gaps)}",
+            next=f"choose another, or run stead restore --service {task.service} --partial",
+        )
+
+
+# --- Switching
+
+
+def switch(task: Switch) -> str:
+    """Exchange the data. Repeating this completes an interrupted exchange."""
+    data = open_data_set(task)
+    directory = data.locate(task.service)
+    with data.lock():
+        directory.check_replaceable()
+        if task.has_staged_data:
+            staged = directory.scratch / RESTORE_PURPOSE / "data"
+            name = f"replaced-{task.generation}"
+        else:
+            staged = directory.make_scratch(EMPTY_PURPOSE) / "data"
+            staged.mkdir()
+            name = f"outdated-{format_generation(clock.wall())}"
+        former = directory.replaced_data_dir / name
+        exchange = Exchange(data=directory.path, staged=staged, former=former)
+        exchange.revert()
+        if (staged / DATA_SUBDIRECTORY).exists():
+            _mark_as_only_copy(task.service)
+        exchange.apply()
+    if any(former.iterdir()):
+        return str(former)
+    former.rmdir()
+    return ""
+
+
+def _mark_as_only_copy(service: str) -> None:
+    """Tell PostgreSQL's hooks that no other member has this data, so it starts as the primary."""
+    var_dir = ROOT.service(service) / "var"
+    make_dirs(var_dir, mode=0o750)
+    for name in ("founder", "replace-data", "declined-term"):
+        (var_dir / name).unlink(missing_ok=True)
+    marker, status = var_dir / "standalone", var_dir.stat()
+    marker.unlink(missing_ok=True)
+    marker.touch(exist_ok=False)
+    os.chown(marker, status.st_uid, status.st_gid, follow_symlinks=False)

@@ -1,0 +1,110 @@
+"""Back up a fleet's service, and archive its log if it is PostgreSQL."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from steadlib.errors import NotFoundError
+from supervisor.backups import databases
+from supervisor.backups.backup_job import Subject, record_run, run_steps
+from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.data_set import DataSet
+from supervisor.backups.log_archive.archiver import Archiver, Pace
+from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
+from supervisor.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
+from supervisor.backups.worker.workspace import (
+    ServiceArchiveHost,
+    ServiceSettings,
+    get_place,
+    open_data_set,
+)
+from supervisor.base import clock
+from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.log_state import LEASE_FILE
+from supervisor.model.backups.tasks import ArchiveLog, BackUp
+
+# Each save is a snapshot, so the superseded ones expire sooner than in a project.
+PACE: Final = Pace(
+    reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0
+)
+
+
+def back_up(task: BackUp) -> None:
+    data, place = open_data_set(task), get_place(task)
+    with data.lock():
+        _continue_history(data, task)
+        with record_run(data, is_first=not task.has_data):
+            state = data.read_state()
+            # Older versions stored another host's time in `saved`, but never its `sequence`.
+            was_used = bool(state.saved and state.sequence) and place != HOST_PLACE
+            prepare_repository(data.open_repository(), was_used=was_used)
+            package = databases.find_package(task.service, task.group.release)
+            packages = {task.kind or APPLICATION: package}
+            settings = ServiceSettings(
+                config={},
+                secrets={},
+                releases={name: str(item.ident) for name, item in packages.items()},
+                group=task.group,
+                has_data=task.has_data,
+            )
+            subject = Subject(
+                data=data,
+                generation=task.generation,
+                packages=packages,
+                collect_settings=lambda: settings,
+                archive=ServiceArchiveHost(data, place, task.generation, task.login),
+                archives_log=task.login is not None,
+                test_command=f"stead backup --service {task.service} --test",
+                outdated_advice="if this fleet has been replaced, stop it; otherwise, run "
+                f"stead --on HOST svc accept-data {task.service}",
+                tags=[f"{OWNER_TAG}{task.owner}", f"{CHECKPOINT_TAG}{task.checkpoint}"],
+                saves_packages=place != HOST_PLACE,
+            )
+            run_steps(subject, test=task.test, is_scheduled=task.is_scheduled)
+
+
+def prepare_repository(repository: Repository, *, was_used: bool) -> None:
+    """Create a missing repository, unless this host has used a directory that is now missing.
+
+    That directory may only be unmounted.
+    """
+    if not (was_used and repository.is_local):
+        repository.create()
+    elif not Path(repository.address, "config").exists():
+        raise NotFoundError(
+            f"the backups in {repository.address}",
+            "no longer exist",
+            next="mount their file system; if they are lost, set backup-to to another location",
+        )
+
+
+def _continue_history(data: DataSet, task: BackUp) -> None:
+    """Adopt the group's location, and the times of a later backup by another host.
+
+    A directory may be on each host's own disk, so there a host relies only on its own backups.
+    """
+    state = data.read_state()
+    if state.place != get_place(task):
+        state = state.for_new_place(get_place(task), clock.wall())
+    if task.saved > state.saved and not state.is_on_data_host:
+        state = replace(
+            state,
+            saved=task.saved,
+            generation=task.saved_generation,
+            tested=task.tested,
+            dumped=task.dumped,
+        )
+    data.write_state(state)
+
+
+def archive_log(task: ArchiveLog, stop: threading.Event) -> None:
+    def find_server() -> ServerAddress:
+        return ServerAddress("", task.login.port, str(databases.find_package(task.service).ident))
+
+    host = ServiceArchiveHost(open_data_set(task), get_place(task), task.generation, task.login)
+    lease_file = host.directory / LEASE_FILE if task.has_lease else None
+    Archiver(host, find_server, PACE, lease_file).run(stop)

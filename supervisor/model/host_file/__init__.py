@@ -1,0 +1,1 @@
+"""The host file, which describes one host in TOML, and the steps that apply it."""

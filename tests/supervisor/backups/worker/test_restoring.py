@@ -1,0 +1,73 @@
+"""A restore of a fleet's service takes the newest data that the location can restore."""
+
+import pytest
+from msgspec.structs import replace
+
+from stead.hosts.restore_time import LATEST
+from steadlib.errors import ConflictError, NotFoundError
+from supervisor.backups.backup_catalog import Snapshot
+from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.log_catalog import LogEntry
+from supervisor.backups.worker.restoring import require_complete, select
+from supervisor.model.backups.tasks import Stage
+
+LATER = 20270101000000
+
+
+def build_backup(number, host="a", generation=0):
+    fields = {"at": 100.0 * number, "started_at": 100.0 * number, "sequence": number}
+    return Snapshot(id=f"{number:08}", writer=f"{host}@1", generation=generation, **fields)
+
+
+def build_chain(name, since, until, generation=0):
+    fields = {"chain": name, "generation": generation, "first": 1}
+    base = LogEntry(id=name, at=since, lsn=1, data_id="data", **fields)
+    return [base, LogEntry(id=name, at=until, last=1, lsn=2, **fields)]
+
+
+def restore(snapshots, entries=(), **wish):
+    selection = select(Stage(service="db", **wish), snapshots, list(entries))
+    return selection and selection.describe(0)
+
+
+def test_an_empty_location_has_no_data():
+    assert restore([], at=LATEST) is None
+
+
+def test_leaders_may_take_turns_in_writing_the_backups():
+    snapshots = [build_backup(1, "a"), build_backup(2, "b"), build_backup(3, "a")]
+    assert restore(snapshots).backup_id == snapshots[-1].id
+
+
+@pytest.mark.parametrize("snapshots", [[], [build_backup(1)]])
+def test_the_log_of_the_last_leader_has_the_latest_data(snapshots):
+    entries = [*build_chain("first", 50, 200), *build_chain("second", 210, 300)]
+    assert restore(snapshots, entries, at=LATEST).at == 300
+    assert restore(snapshots, entries, at=150.0).is_from_log
+    with pytest.raises(NotFoundError):
+        restore(snapshots, entries, at=205.0)
+
+
+def test_a_replaced_host_that_keeps_saving_is_ignored():
+    snapshots = [build_backup(1, "new", LATER), build_backup(2, "old")]
+    point = restore(snapshots, build_chain("old", 50, 900), at=LATEST)
+    assert (point.backup_id, point.is_from_log) == (snapshots[0].id, False)
+
+
+def test_a_generation_counts_once_it_can_be_restored():
+    first = build_chain("first", 50, 200)
+    base, piece = build_chain("second", 210, 300, LATER)
+    assert restore([build_backup(1)], [*first, piece], at=LATEST).at == 200
+    assert restore([build_backup(1)], [*first, base, piece], at=LATEST).at == 300
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_complete"),
+    [({"problems": ["damaged"]}, False), ({"differences": ["a table"]}, True), ({}, False)],
+)
+def test_an_incomplete_backup_needs_consent(fields, is_complete):
+    staged = StagedBackup(config={}, secrets={}, releases={}, **fields)
+    backup = replace(build_backup(1), is_complete=is_complete)
+    with pytest.raises(ConflictError):
+        require_complete(Stage(service="db"), staged, backup)
+    require_complete(Stage(service="db", allows_differences=True), staged, backup)
