@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Literal, Protocol
 
 from steadlib.linux.program import ProgramResult, run_program
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
 
 # How the commit that is in effect relates to a clone's HEAD. See `compare_commits`.
 Relation = Literal["included", "ahead", "unknown", "diverged", "apart"]

@@ -477,3 +477,6 @@ METRICS_ROW_MAX: Final = 16 * KIB
 
 # --- Package checks
 CHECK_FILE_MAX: Final = 256 * KIB  # The size of one check file.
+
+# --- Requests to a supervisor
+DURATION_MAX_S: Final = 10_000_000  # The longest duration in seconds, which is almost four months.

@@ -310,3 +310,10 @@ def _check_json(value: Any, depth: int) -> None:
     elif isinstance(value, list):
         for inner in value:
             _check_json(inner, depth + 1)
+
+
+def get_path(table: Mapping[str, object], path: Sequence[str]) -> Any:
+    value: Any = table
+    for part in path:
+        value = value.get(part) if isinstance(value, Mapping) else None
+    return value

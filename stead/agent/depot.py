@@ -17,7 +17,7 @@ from typing import Final
 from depot.client.api import Depot
 from depot.client.lifecycle import fetch_inventory
 from hart.root import DEFAULT_ROOT, Root
-from stead.agent import control, depot_packages
+from stead.agent import depot_packages
 from stead.agent.channel import Channel
 from stead.agent.depot_certificate import ensure_certificate, read_authority
 from stead.hosts.depot_unit import (
@@ -45,6 +45,7 @@ from steadlib.files import write_atomic
 from steadlib.http.connection import LOOPBACK
 from steadlib.polling import poll_until
 from supervisor.base import clock
+from supervisor.client.local_supervisor import send
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.fleet.depot_token_file import store_token
@@ -90,7 +91,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
 
 def share_token(url: str, token: str) -> None:
     store_token(ROOT, url, token)
-    control.send(ShareDepotToken())
+    send(ShareDepotToken())
 
 
 def share_new_token(url: str) -> str:

@@ -9,9 +9,9 @@ from typing import Any, get_type_hints
 
 from stead.agent.channel import Channel
 from stead.hosts.protocol import Call, Operation, Response
-from steadlib.errors import ConflictError, ErrorCode, SteadError, StorageError
+from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.messages import from_plain
-from supervisor.base.control.client import error_to_wire
+from supervisor.base.control.client import encode_failure
 
 Handler = Callable[..., object]
 
@@ -43,9 +43,3 @@ def respond(
         return Response(result=handler(request))
     except (SteadError, OSError) as error:
         return Response(error=encode_failure(error, call.operation))
-
-
-def encode_failure(error: SteadError | OSError, operation: str) -> dict[str, Any]:
-    if isinstance(error, OSError):
-        error = StorageError(str(error.filename or operation), error.strerror or str(error))
-    return error_to_wire(error)

@@ -18,11 +18,11 @@ from stead.hosts.operations import (
     UpgradeSupervisor,
 )
 from stead.hosts.preflight import PROGRAM
-from stead.hosts.protocol import PROJECTS_DIR
 from steadlib import about
 from steadlib.errors import ConflictError
 from steadlib.files import write_atomic
 from steadlib.linux.program import run_program
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
 from supervisor.systemd.systemd_unit import render_unit, replace_program
 

@@ -33,6 +33,7 @@ from supervisor.fleet.core.backup_rules import get_key_group
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.fleet.data.messages import InspectBackups
 from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.keys import generate_key
 from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.versions import choose_next_version, name_version
 
@@ -160,7 +161,7 @@ class BackupPreparation:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
             backup_keys.refuse_unkept_key(self._fleet)
-        *preferred, last = candidates or [local_backup_keys.generate_key()]
+        *preferred, last = candidates or [generate_key()]
         for key in preferred:
             try:
                 return self._provide_all(key)

@@ -6,9 +6,9 @@ import sys
 from collections.abc import Sequence
 
 from stead.plan.lines import PlanLine
+from steadlib.cli.questions import confirm_steps
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
-from supervisor.cli.host.host_file import confirm_steps
 
 
 def has_terminal() -> bool:

@@ -23,7 +23,7 @@ from stead.plan.plan_steps import CertificateStep, CheckStep, LoginStep, SecretS
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, SteadError, UnavailableError, joined
 from steadlib.listing import summarize_names
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.outcome import judge
 from supervisor.fleet.messages import AwaitFleet, FleetStatus, PublishFleet

@@ -11,7 +11,7 @@ from steadlib.cli.invocation import Client
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.version_check import build_too_old_error
 from supervisor.base.control.messages import Request
-from supervisor.cli import options
+from supervisor.client import sending
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT
 from supervisor.fleet.messages import GetFleet
 from supervisor.fleet.planning_messages import InspectRing
@@ -28,17 +28,17 @@ class Ring:
     @classmethod
     def choose(cls, root: str | None) -> Ring:
         """Return the ring that the running command's fleet, options or variables select."""
-        client, url = options.choose_client(root), os.environ.get(URL_VARIABLE, "")
+        client, url = sending.choose_client(root), os.environ.get(URL_VARIABLE, "")
         return cls(client.on(url) if url and not (client.host or root) else client)
 
     def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
-        return options.send_through(self.client, request, shown=shown)
+        return sending.send_through(self.client, request, shown=shown)
 
     def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
         """Send a request to a particular host."""
         if member_id == self.member_id:
             return self.send(request)
-        return options.send_through(self.client.on(member_id), request)
+        return sending.send_through(self.client.on(member_id), request)
 
     def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
         """Create the account of a certificate authority, and have a particular host store it."""

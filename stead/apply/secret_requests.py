@@ -45,7 +45,7 @@ from steadlib.errors import (
     NotFoundError,
     UnavailableError,
 )
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.secrets.messages import (

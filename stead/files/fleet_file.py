@@ -25,6 +25,7 @@ from typing import Any, Final, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hart.config.layers import get_path
 from hart.ident import ORIGIN, Ident
 from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import dumps, loads
@@ -60,7 +61,7 @@ from stead.files.sites import (
 )
 from stead.hosts.login import Login
 from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
-from steadlib.cli.file_arguments import read_argument_text
+from steadlib.cli.file_arguments import read_argument_text, read_host_file
 from steadlib.errors import FormatError, LimitError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import (
@@ -72,7 +73,6 @@ from steadlib.limits import (
     TRUST_MAX,
 )
 from steadlib.spelling import did_you_mean, find_nearest
-from supervisor.cli.host.host_file import read_host_file
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.core.declaration import (
     DeclaredReboots,
@@ -80,7 +80,6 @@ from supervisor.fleet.core.declaration import (
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.model.host_file.host_plan import (
     DesiredHost,
-    get_path,
     get_subtables,
     parse_group,
     parse_tables,

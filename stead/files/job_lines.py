@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from stead.missing_lines import MissingLine, refuse_missing_lines
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.host_file.host_plan import CurrentHost, get_subtables
 from supervisor.model.spec.spec import JobMode, ServiceSpec, Topology
 

@@ -9,7 +9,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.protocol import PROJECTS_DIR, Operation
+from stead.hosts.protocol import Operation
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 INCOMING_DIR: Final = f"{PROJECTS_DIR}/.incoming-packages"
 

@@ -10,7 +10,6 @@ from stead.hosts.connection import Agent
 from stead.hosts.operations import Forward
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.program_services import Change
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.hosts.ssh import Ssh
 from steadlib.errors import SteadError
 from steadlib.messages import to_plain
@@ -18,6 +17,7 @@ from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.messages import Request
 from supervisor.model.messages.ring import GetRingStatus, RingStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 
 def map_concurrently[T, R](items: Iterable[T], work: Callable[[T], R]) -> list[R]:

@@ -5,7 +5,6 @@ for a user at a terminal. A CI job, whose home directory is discarded, must supp
 """
 
 import os
-import secrets
 import sys
 from pathlib import Path
 from typing import Final
@@ -15,10 +14,6 @@ from steadlib.errors import UsageError
 from steadlib.files import make_dirs, write_atomic
 
 KEY_VARIABLE: Final = "STEAD_BACKUP_KEY"
-
-
-def generate_key() -> str:
-    return secrets.token_hex(32)
 
 
 def read_supplied_keys() -> list[str]:

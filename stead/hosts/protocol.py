@@ -24,6 +24,7 @@ from msgspec import UNSET, Struct
 
 from steadlib.messages import from_plain, to_plain
 from supervisor.base.control.client import error_from_wire
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 PROTOCOL_VERSION: Final = (
     1  # Increment this when an operation's request or reply changes incompatibly.
@@ -43,8 +44,6 @@ IDLE_TIMEOUT_S: Final = 30.0
 # The chunk size in bytes. A chunk arrives within `IDLE_TIMEOUT_S` even at 70 kbit/s.
 CHUNK_SIZE: Final = 256 << 10
 MESSAGE_MAX: Final = 32 << 20
-PROJECTS_DIR: Final = "/hab/projects"
-PACKAGES_DIR: Final = f"{PROJECTS_DIR}/.packages"
 LOCK_PATH: Final = f"{PROJECTS_DIR}/.lock"
 FLEET_LOCK_PATH: Final = "/run/stead-fleet.lock"  # It is outside /hab, which a purge deletes.
 JOURNAL_FILE: Final = "cutover.json"  # A project has this file during a restore's cutover.

@@ -13,10 +13,10 @@ from typing import Any, Final, NamedTuple, Protocol
 from stead.hosts.host import map_concurrently
 from steadlib.cli.console import say
 from steadlib.cli.duration import describe_duration
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ErrorCode, UnavailableError
 from steadlib.limits import JOB_WAIT_S
 from steadlib.listing import summarize_names
-from supervisor.cli.options import seconds_option
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import ProcessRow, ServiceRow
 

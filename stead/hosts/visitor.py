@@ -16,7 +16,7 @@ from urllib.request import Request, getproxies, proxy_bypass
 
 from msgspec import Struct
 
-from supervisor.service.site_probe import get_fingerprint, start_tls
+from steadlib.http.unverified_tls import get_fingerprint, start_tls
 
 PORTS: Final = {"http": 80, "https": 443}
 REDIRECT_CODES: Final = (301, 302, 303, 307, 308)

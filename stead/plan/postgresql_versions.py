@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from hart.config.layers import get_path
 from hart.ident import Ident
 from hart.runtime.database_data import get_major_version
 from hart.runtime.postgresql_variant import (
@@ -30,7 +31,6 @@ from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
-from supervisor.model.host_file.host_plan import get_path
 
 CLASSIC_VERSION: Final = 15
 

@@ -6,10 +6,10 @@ that an operator has stored since with `stead config apply --secret`, which alwa
 
 from __future__ import annotations
 
+from hart.config.layers import get_path
 from stead.files.fleet_file import FleetFile, SecretKey
 from stead.plan.configuration import build_reference, read_config
 from stead.plan.ring_state import RingState
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.secrets.versions import name_version
 
 

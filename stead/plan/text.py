@@ -18,11 +18,10 @@ from typing import Final
 from hart.config.secret_reference import KEY, RING
 from hart.runtime.resource_limits import LIMITS, format_exact_amount
 from stead.plan.lines import RISK_ACTION, PlanLine
-from steadlib.cli.console import format_value, get_output_width, show_lines
+from steadlib.cli.console import format_config_value, format_value, get_output_width, show_lines
 from steadlib.cli.text_layout import display_width, wrap
 from steadlib.listing import summarize_names
-from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
 from supervisor.model.messages.config_view import KeyChange
 
 ADDING_ACTIONS: Final = ("add", "build", "set up", "start", "store", "upload")

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from hart.config.layers import dotted
+from hart.config.layers import dotted, get_path
 from hart.toml import loads
 from stead.files.fleet_file import FleetFile
 from stead.plan.configuration import list_secret_keys, read_config
@@ -22,7 +22,6 @@ from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.base.text import flatten_table
 from supervisor.fleet.planning_messages import GroupVerdict
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
 # A line at the end of a file easily lands in the wrong table. No package is likely to read these.

@@ -447,3 +447,7 @@ def progress_bar(label: str) -> Iterator[Progress]:
     with Bars(*columns, console=Console(stderr=True), transient=True) as bars:
         task = bars.add_task(label, total=None)
         yield lambda done, total, /: bars.update(task, completed=done, total=total)
+
+
+def format_config_value(value: object) -> str:
+    return "(none)" if value is None else format_json(value)

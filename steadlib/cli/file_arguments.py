@@ -11,6 +11,7 @@ from pathlib import Path
 from steadlib.cli.console import standard_input
 from steadlib.errors import LimitError
 from steadlib.files import translate_os_errors
+from steadlib.limits import HOST_FILE_MAX
 from steadlib.text import decode_text, normalize_newlines
 
 
@@ -36,3 +37,7 @@ def read_argument_text(source: Path | str, *, limit: int) -> str:
     if len(data) > limit:
         raise LimitError(subject, f"is larger than {limit} bytes")
     return normalize_newlines(decode_text(data, subject=subject, file=str(source)))
+
+
+def read_host_file(file: str) -> bytes:
+    return read_argument_bytes(file, limit=HOST_FILE_MAX)

@@ -10,7 +10,7 @@ import click
 from steadlib.cli import declare
 from steadlib.cli.declare import Seconds
 from steadlib.errors import FormatError
-from supervisor.base.control.messages import DURATION_MAX_S
+from steadlib.limits import DURATION_MAX_S
 
 if TYPE_CHECKING:
     type OptionSpec = tuple[tuple[str, ...], Mapping[str, Any]]
@@ -65,3 +65,28 @@ def with_options[F: Callable[..., Any]](
         return command
 
     return decorate
+
+
+def seconds_option[F: Callable[..., Any]](
+    name: str,
+    field: str,
+    help_text: str,
+    *,
+    minimum: float = 0,
+    default: float | None = None,
+    is_local: bool = False,
+) -> Callable[[F], F]:
+    """Return a decorator that adds an option for a duration in seconds.
+
+    If `is_local` is true, the command itself waits, so the limit for requests does not apply.
+    """
+    seconds_type = Seconds if is_local else RequestSeconds
+    return option(
+        OTHER_SECTION,
+        name,
+        field,
+        type=seconds_type(min=minimum),
+        default=default,
+        metavar="SECONDS",
+        help=help_text,
+    )

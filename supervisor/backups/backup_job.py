@@ -30,7 +30,6 @@ from hart.image.volume_setup import REPLACED_PREFIX, VolumeSetup
 from hart.image.volumes import LIST_FILE, read_stored_volumes
 from hart.installed.tree import InstalledPackage
 from hart.runtime.local_files import NON_DATA_ENTRIES
-from stead.agent.control import send
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
     ConflictError,
@@ -67,6 +66,7 @@ from supervisor.backups.restic import (
 )
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 from supervisor.model.backups.backup_state import DUMP_EVERY_S, REPAIR_ADVICE
 from supervisor.model.messages.service_status import GetStatus
 

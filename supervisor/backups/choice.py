@@ -13,13 +13,13 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from stead.hosts.restore_time import LATEST, describe_moment
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import log_catalog, newest_backup
 from supervisor.backups.backup_catalog import Snapshot
 from supervisor.backups.log_catalog import LogEntry, LogRange, Recovery
 from supervisor.features.projects.record import Restore
 from supervisor.model.backups import generations
+from supervisor.model.backups.moments import LATEST, describe_moment
 
 # A host receives each commit at once, but the time that it notes can lag by two readings. A remote
 # location only has what was uploaded, so it gets no such credit.

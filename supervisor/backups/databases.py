@@ -12,12 +12,12 @@ from hart.ident import Ident
 from hart.image.settings import read_image_settings
 from hart.installed.pins import ident_of, read_table
 from hart.installed.tree import InstalledPackage, InstalledTree
-from stead.agent.control import send
 from steadlib.linux.account import Account, can_switch_user, clean_environment
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.backups.database_backups import mariadb, postgresql, redis
 from supervisor.backups.programs import DiskGuard, ProgramRunner
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 from supervisor.model.messages.service import StartService, StopService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.service.data.database_releases import find_release_for_data

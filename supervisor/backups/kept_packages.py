@@ -16,11 +16,11 @@ from typing import Final
 from hart.artifact import read_header
 from hart.installed.tree import InstalledPackage
 from hart.target import host_target
-from stead.hosts.protocol import PACKAGES_DIR
 from steadlib.errors import SteadError
 from steadlib.files import make_dirs, open_atomic
 from supervisor.backups.data_set import DataSet
 from supervisor.client.local_root import ROOT
+from supervisor.model.storage.project_paths import PACKAGES_DIR
 
 DIRECTORY: Final = "packages"
 

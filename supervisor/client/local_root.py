@@ -1,4 +1,4 @@
-"""The Stead root in which an agent works."""
+"""The Stead root in which an agent or a supervisor's worker process runs."""
 
 import os
 from pathlib import Path

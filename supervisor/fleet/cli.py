@@ -9,7 +9,7 @@ from steadlib.cli.console import (
     show_outcome,
 )
 from steadlib.cli.options import json_option, root_option
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.fleet.data.messages import AcceptData
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import http.client
 import socket
-import ssl
 from typing import Final
 from urllib.parse import quote
 
+from steadlib.http.unverified_tls import get_fingerprint, start_tls
 from supervisor.model.reverse_proxy import SiteResponse
 
 LOOPBACK: Final = "127.0.0.1"
@@ -27,18 +26,6 @@ async def try_connection(address: str, port: int) -> OSError | None:
         return error
     writer.close()
     return None
-
-
-def start_tls(connection: socket.socket, domain: str) -> ssl.SSLSocket:
-    """Start TLS without verification, because this machine may not trust the site's CA."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context.wrap_socket(connection, server_hostname=domain)
-
-
-def get_fingerprint(stream: ssl.SSLSocket) -> str:
-    return hashlib.sha256(stream.getpeercert(binary_form=True) or b"").hexdigest()
 
 
 def read_served_fingerprint(domain: str, timeout_s: float, port: int = HTTPS_PORT) -> str:

@@ -28,7 +28,7 @@ from hart.config.layers import host_layers
 from hart.ident import Ident
 from hart.keys.format import generate_signing_pair, parse_key
 from hart.toml import loads
-from steadlib.cli.file_arguments import read_argument_text
+from steadlib.cli.file_arguments import read_argument_text, read_host_file
 from steadlib.errors import FormatError, SteadError
 from steadlib.files import read_text
 from steadlib.limits import CHECK_FILE_MAX
@@ -36,7 +36,6 @@ from steadlib.server.tls import TlsFiles
 from steadlib.text import decode_secret_line
 from supervisor.cli.configuration.config import read_body
 from supervisor.cli.configuration.config_secret import read_secret
-from supervisor.cli.host.host_file import read_host_file
 from supervisor.cli.host.join_with import read_token
 from supervisor.cli.rules_file import read_rules_file
 from supervisor.gossip.discovery.watchfile import PeerFileSource, parse_lines

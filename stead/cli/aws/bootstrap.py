@@ -25,6 +25,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, warn
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.clouds.aws.client import with_aws
 from steadlib.errors import (
     ErrorCode,
@@ -45,7 +46,8 @@ from supervisor.cli.host.host_file import (
     fetch_host_state,
     validate_and_install,
 )
-from supervisor.cli.options import choose_root, seconds_option, send
+from supervisor.cli.options import choose_root
+from supervisor.client.sending import send
 from supervisor.features.clouds.aws.ring_key import get_or_create_key
 from supervisor.features.clouds.aws.scaling.core.launch import require_healthy
 from supervisor.fleet.messages import GetFleet

@@ -17,11 +17,11 @@ from stead.files.selector import Selector, repeat_in_hints, selector_option
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import FormatError, UsageError
 from steadlib.files import write_atomic
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.cli.host.host_file import apply_host_file, export_host
-from supervisor.cli.options import seconds_option
 from supervisor.model.host_file.host_plan import parse_tables, refuse_empty
 
 

@@ -17,7 +17,7 @@ from stead.apply.ring import Ring
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.options import yes_option
-from stead.hosts.restore_time import LATEST, describe_moment, parse_at
+from stead.hosts.restore_time import parse_at
 from stead.plan import placement
 from stead.plan.ring_state import RingState
 from steadlib.cli import declare
@@ -44,6 +44,7 @@ from supervisor.fleet.data.messages import (
 )
 from supervisor.fleet.data.obstacles import describe_source
 from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.moments import LATEST, describe_moment
 from supervisor.model.backups.tasks import Catalog
 
 RESTORE_WAIT_S: Final = 3600.0  # The standbys of a large database must copy it.

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from hart.config.layers import dotted
+from hart.config.layers import dotted, get_path
 from hart.config.secret_reference import RING, references
 from stead.apply.group_validation import fetch_verdicts
 from stead.apply.ring import Ring
@@ -64,7 +64,6 @@ from supervisor.fleet.planning_messages import (
 from supervisor.model.groups.config import hash_text
 from supervisor.model.host_file.host_plan import (
     get_non_default_fields,
-    get_path,
     list_possible_secrets,
     strip_secrets,
 )

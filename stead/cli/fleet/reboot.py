@@ -29,8 +29,8 @@ from stead.targets.ssh.network import are_links_up
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome
 from steadlib.cli.options import json_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import UsageError
-from supervisor.cli.options import seconds_option
 
 
 def select_jobs(members: Sequence[HostConnection], host: HostConnection, wait_s: float) -> Scope:

@@ -21,6 +21,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from hart.config.layers import get_path
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.plan.configuration import read_config
@@ -29,7 +30,6 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup
 
 KeyPath = tuple[str, ...]

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from hart.config.layers import get_path
 from hart.ident import Ident
 from hart.runtime.postgresql_variant import POSTGRESQL, parse_plan_name
 from stead.files.fleet_file import UNBUILT_VERSION, FleetFile
@@ -23,7 +24,6 @@ from stead.plan.placement import place_services
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import Topology
 
 SYNCHRONOUS_KEY: Final = ("settings", "synchronous_standby_names")

@@ -28,7 +28,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from hart.config.layers import merge
+from hart.config.layers import get_path, merge
 from hart.config.secret_reference import RING, reference_in
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
@@ -41,7 +41,6 @@ from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.secrets.inputs import Inputs
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.template_rendering.disclosure import nest_value
 

@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from hart.config.layers import get_path
 from hart.toml import loads
 from stead.files.fleet_file import SecretEntry, SecretKey
 from stead.plan.configuration import build_reference
@@ -39,7 +40,6 @@ from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.fleet.planning_messages import SecretFacts
-from supervisor.model.host_file.host_plan import get_path
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 

@@ -13,17 +13,17 @@ from pathlib import Path
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.toml import loads
-from stead.agent.control import send
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import ListClaims
 from stead.project.agent_protocol.replies import Claim
 from steadlib.errors import SteadError
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 from supervisor.features.projects.services import list_project_groups
 from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.spec.format import read_spec
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 
 def list_claims(_: ListClaims) -> list[Claim]:

@@ -7,7 +7,6 @@ from typing import Final
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.uninstall import delete, find_installation, remove_stead
 from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall
 from steadlib.errors import ConflictError
@@ -18,6 +17,7 @@ from supervisor.features.private_network.rules import STATUS_FILE
 from supervisor.features.projects.services import get_archiver_name, list_possible_services
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import SYSTEM
 
 # Everything else in a service's directory can contain its secrets.

@@ -10,11 +10,11 @@ from stead.hosts.depot_unit import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNI
 from stead.hosts.fleet_operations import ListPurgedData, PurgeHost, StopHost
 from stead.hosts.killed_processes import read_kills
 from stead.hosts.operations import ListKills
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.projects import is_in_fleet
 from stead.project.agent.uninstall import delete, find_installation, list_installation, remove_stead
 from steadlib.errors import ConflictError
 from steadlib.linux.program import run_program
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
 
 DEPOT_UNIT_FILE = SYSTEM.unit.with_stem(DEPOT_UNIT)

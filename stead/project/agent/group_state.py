@@ -10,13 +10,13 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
-from stead.agent.control import send
 from stead.project.agent.projects import read_applied_config
 from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.operations import ForgetSecrets, ReadConfig, ReplaceFiles
 from stead.project.backups.cutover_rules import Checkpoint
 from steadlib.errors import DeniedError
 from supervisor.backups.backup_settings import GroupSettings
+from supervisor.client.local_supervisor import send
 from supervisor.model.messages.config import ApplyConfig, ChangeSecretReaders, StoreSecret
 from supervisor.model.messages.file import RemoveFile, UploadFile
 from supervisor.model.messages.host_file import GetGroupDocuments

@@ -3,11 +3,11 @@
 import os
 
 from hart.keys.cache import KeyCache, KeyKind, generate_ring_key, parse_key
-from stead.agent.control import send
 from stead.hosts.certificates import build_authority_request
 from stead.hosts.operations import ChooseAuthority, ExportRingKey, GenerateRingKey, ImportKey
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 
 
 def open_key_cache() -> KeyCache:

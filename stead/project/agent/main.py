@@ -15,7 +15,6 @@ from stead.hosts.protocol import (
     ABILITIES,
     JOURNAL_FILE,
     LOCK_PATH,
-    PROJECTS_DIR,
     PROTOCOL_VERSION,
     Call,
     Hello,
@@ -24,6 +23,7 @@ from stead.hosts.protocol import (
 from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 lazy from stead.agent import commands, control, depot, read_only, received_images, system
 lazy from stead.project.agent import (
     addresses,

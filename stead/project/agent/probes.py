@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from stead.agent.control import send
 from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,
@@ -12,6 +11,7 @@ from stead.project.agent_protocol.operations import (
     TryWebhook,
 )
 from supervisor.base import clock
+from supervisor.client.local_supervisor import send
 from supervisor.model.messages.ring import GetRingStatus
 from supervisor.model.reverse_proxy import SiteResponse
 from supervisor.service.site_probe import read_served_fingerprint, request_page

@@ -21,9 +21,7 @@ from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
-from stead.agent.control import send
 from stead.hosts.operations import ListVersions
-from stead.hosts.protocol import PACKAGES_DIR, PROJECTS_DIR
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
 from steadlib.errors import NotFoundError, SteadError
@@ -31,11 +29,13 @@ from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.version_check import build_too_old_error
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 from supervisor.features.projects.data_marks import iter_marks
 from supervisor.features.projects.record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
 from supervisor.model.messages.service import LoadOptions
+from supervisor.model.storage.project_paths import PACKAGES_DIR, PROJECTS_DIR
 
 # An empty file in this directory marks each archive that a project command sent to this host.
 SENT_MARKERS_DIR: Final = ".sent"

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stead.agent.control import send
 from stead.project.agent_protocol.operations import CompareSecrets, HideSecrets, StoreSecrets
 from stead.project.configuration import variables
 from supervisor.base import clock
 from supervisor.cli.backup.transfer import fetch_supervisor_entries
+from supervisor.client.local_supervisor import send
 from supervisor.client.sealing import (
     fetch_named_readers,
     fetch_present_readers,

@@ -4,12 +4,12 @@ import secrets
 import time
 
 from stead.agent.channel import Channel
-from stead.agent.control import send
 from stead.hosts.operations import ReadLogs, RunJob
 from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.cli.services.job import send_with_retries
 from supervisor.cli.services.logs import build_query, require_logs
+from supervisor.client.local_supervisor import send
 from supervisor.model.lifecycle.job_runs import UNFINISHED
 from supervisor.model.messages.service import RunOnce
 from supervisor.model.messages.service_status import GetStatus

@@ -31,7 +31,7 @@ from steadlib.linux.account import HABITAT_USER
 from steadlib.linux.program import run_program
 from steadlib.linux.service_user import NO_LOGIN, list_service_users
 from supervisor.backups.log_catalog import LOG_SUFFIX
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.firewall.table import Table
 from supervisor.features.private_network import routes
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from stead.hosts.restore_time import describe_moment
 from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.model.backups.moments import describe_moment
 
 LAST_FAILED: Final = "failed"  # The name of the last failed deployment, which has no number.
 

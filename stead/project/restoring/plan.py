@@ -18,6 +18,7 @@ from steadlib.errors import ConflictError
 from supervisor.backups import choice
 from supervisor.backups.log_catalog import list_ranges
 from supervisor.features.projects.record import Deployment
+from supervisor.model.backups.moments import describe_moment
 
 
 def resolve_release(
@@ -63,7 +64,7 @@ def describe_replacement(
     else:
         lines = [f"stop {service} and replace its data and settings with {backup}"]
     if not options.origin and find_data_holder(hosts) in hosts.running:
-        line = f"discard the writes after {restore_time.describe_moment(chosen.database_moment)}"
+        line = f"discard the writes after {describe_moment(chosen.database_moment)}"
         if options.at is None and find_data_holder(hosts) is not hosts.data_host:
             down, back_up = map(hosts.project.format_command, ("down", "backup"))
             line += f"; to move all of them, first run {down} and {back_up}"
@@ -98,7 +99,7 @@ def describe_moments(
         # Only the replay finds the commits after the last time that the archiver has noted.
         is_open = kind == "postgresql" and chosen.log and chosen.log.recovery.at is None
         later = " or later" if is_open and not replayed_until else ""
-        lines.append(f"{title} as of {restore_time.describe_moment(moment)}{later}, from {source}")
+        lines.append(f"{title} as of {describe_moment(moment)}{later}, from {source}")
     return lines
 
 

@@ -38,6 +38,7 @@ from supervisor.backups.backup_settings import StagedBackup
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import is_in_future
+from supervisor.model.backups.moments import LATEST, describe_moment
 
 DIFFERENCES_SHOWN: Final = 20
 
@@ -120,7 +121,7 @@ class Search:
             failure = next(iter(self.sources.errors.values()))
             failure.next = (
                 f"{failure.next or 'fix that and try again'}; or, to restore the data as of "
-                f"{restore_time.describe_moment(self.chosen.database_moment)}, which may be older: "
+                f"{describe_moment(self.chosen.database_moment)}, which may be older: "
                 f"{options.retry_command} --partial"
             )
             raise failure
@@ -162,10 +163,10 @@ class Search:
             self.avoid_damage(error)
             return self.open_backup()
         at = self._goal.at
-        needs_log = at != restore_time.LATEST and "postgresql" in made_with.groups
+        needs_log = at != LATEST and "postgresql" in made_with.groups
         if at is not None and needs_log and chosen.log is None:
             raise choice.build_refusal(self.sources.available, at)
-        if at == restore_time.LATEST and "postgresql" in made_with.groups and chosen.log is None:
+        if at == LATEST and "postgresql" in made_with.groups and chosen.log is None:
             warn("no archived log is newer than the backup, so PostgreSQL comes from a dump")
         is_later = at is not None and chosen.backup.at > at
         if is_later or chosen.backup.generation != chosen.generation:
@@ -186,7 +187,7 @@ class Search:
             error = ServiceError(
                 f"backup {chosen.backup.id}",
                 "needs a part of PostgreSQL's log that is not archived, so the database can only "
-                f"return to {restore_time.describe_moment(chosen.database_moment)}",
+                f"return to {describe_moment(chosen.database_moment)}",
                 next=f"to accept that: {options.retry_command} --partial",
             )
             wants_newest = not options.backup_id and self._goal.is_lost
@@ -199,7 +200,7 @@ class Search:
         if options.at is None and end and end.recovery.until > chosen.database_moment:
             say(
                 "PostgreSQL's log continues until "
-                f"{restore_time.describe_moment(end.recovery.until)}; "
+                f"{describe_moment(end.recovery.until)}; "
                 "to restore a later moment, pass --at TIME or --at latest"
             )
 
@@ -217,7 +218,7 @@ class Search:
             other = choice.choose(self.sources.available, self._goal)
         except NotFoundError, ConflictError:
             raise error from None
-        lacks_moment = other.log is None and self._goal.at not in (None, restore_time.LATEST)
+        lacks_moment = other.log is None and self._goal.at not in (None, LATEST)
         loss_s = choice.measure_loss(self._best, other)
         if math.isinf(loss_s) or (log and lacks_moment):
             raise error

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stead.hosts.operations import Unpack
 from stead.hosts.plan_files import stream_archive
-from stead.hosts.protocol import CHUNK_SIZE, PROJECTS_DIR
+from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent_protocol.operations import PackRepository, ReadSource, RepositoryAccess
 from stead.project.hosts import Host, Hosts
 from stead.project.restoring.reverted_hosts import has_reverted_data
@@ -22,6 +22,7 @@ from steadlib.files import walk
 from supervisor.backups.choice import Source
 from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 
 class Location(Struct, frozen=True):

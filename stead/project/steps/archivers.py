@@ -13,7 +13,6 @@ import msgspec
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadFile
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent_protocol.operations import SetBackupCredentials, SurveyCopy
 from stead.project.differences import plan_archiver
 from stead.project.hosts import Host, Hosts
@@ -26,6 +25,7 @@ from supervisor.features.projects.services import get_archiver_name, has_foreign
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 COPY_WAIT_S: Final = 120.0
 START_TIMEOUT_S: Final = 60

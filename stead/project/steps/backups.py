@@ -33,6 +33,7 @@ from supervisor.base import clock
 from supervisor.features.projects.services import BACKUP_PACKAGE
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.keys import generate_key
 from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
 from supervisor.model.spec.spec import JobMode
 
@@ -84,7 +85,7 @@ def distribute_backup_key(hosts: Hosts, restored_key: str = "") -> None:
         # Prefer the data host's key, because it encrypts the existing backups. Generate a key only
         # if there is none anywhere.
         keys_by_preference = (keys_by_host[hosts.data_host], *stored_keys, *offered_keys)
-        key = next(filter(None, keys_by_preference), "") or local_backup_keys.generate_key()
+        key = next(filter(None, keys_by_preference), "") or generate_key()
     local_backup_keys.save_local_key(service, key)
     is_generated = not any(keys_by_host.values()) and not offered_keys
     if is_generated:

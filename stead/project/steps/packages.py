@@ -31,7 +31,6 @@ from stead.hosts.operations import (
     WriteFile,
     WritePatched,
 )
-from stead.hosts.protocol import PACKAGES_DIR
 from stead.hosts.replies import Artifact
 from stead.hosts.transfer import upload
 from stead.project.agent_protocol import operations
@@ -41,6 +40,7 @@ from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import FormatError, NotFoundError, TrustError, UsageError
 from steadlib.limits import MIB
+from supervisor.model.storage.project_paths import PACKAGES_DIR
 
 # The number of hosts that keep package archives for hosts that join later.
 ARCHIVE_HOLDER_COUNT: Final = 3

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 from stead.apply import backup_keys
 from stead.aws.template.settings import name_key_parameter
-from stead.hosts.local_backup_keys import generate_key
 from stead.targets.aws.account import Account
 from steadlib.errors import InputError
+from supervisor.model.backups.keys import generate_key
 
 
 def provide_backup_key(account: Account, ring: str, *, is_external: bool = False) -> str:

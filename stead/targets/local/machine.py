@@ -40,8 +40,8 @@ from steadlib.limits import TOML_MAX
 from steadlib.linux import procfs
 from steadlib.polling import poll_until
 from supervisor.base import clock
-from supervisor.cli.options import send
 from supervisor.client.clients import SocketClient
+from supervisor.client.sending import send
 from supervisor.fleet.depot_token_file import locate_token, parse_token, store_token
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate

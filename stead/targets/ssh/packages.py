@@ -23,13 +23,13 @@ from stead.hosts.fleet_operations import (
     PublishPackages,
 )
 from stead.hosts.operations import ListArtifacts
-from stead.hosts.protocol import PACKAGES_DIR
 from stead.hosts.ssh import Ssh
 from stead.hosts.transfer import copy_file
 from stead.targets.ssh.connections import Connections
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import NotFoundError, SteadError, StorageError
 from supervisor.fleet.planning_messages import CheckDepot
+from supervisor.model.storage.project_paths import PACKAGES_DIR
 
 ARTIFACTS_DIR: Final = "/hab/cache/artifacts"
 

@@ -16,11 +16,11 @@ from typing import assert_never
 
 import msgspec
 
-from stead.agent.dispatch import encode_failure
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
 from steadlib.messages import to_plain
 from supervisor.backups.worker import converting, copying, restoring, saving, standby_log
+from supervisor.base.control.client import encode_failure
 from supervisor.model.backups import tasks
 from supervisor.model.backups.tasks import AnyTask, Outcome
 

@@ -18,7 +18,6 @@ from typing import Any, Final
 import msgspec
 
 from hart.runtime.local_files import is_data_dir_empty
-from stead.hosts.restore_time import LATEST, describe_moment
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
@@ -44,6 +43,7 @@ from supervisor.backups.worker.workspace import (
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.generations import format_generation
+from supervisor.model.backups.moments import LATEST, describe_moment
 from supervisor.model.backups.tasks import (
     BackupRow,
     Catalog,

@@ -16,7 +16,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from stead.hosts.local_backup_keys import generate_key
 from steadlib.files import make_dirs
 from supervisor.backups.backup_settings import BackupSettings
 from supervisor.backups.data_set import HOST_BACKUPS_DIR, DataSet
@@ -30,6 +29,7 @@ from supervisor.model.backups.backup_state import (
     KEY_FILE,
     SSH_KEY_FILE,
 )
+from supervisor.model.backups.keys import generate_key
 from supervisor.model.backups.tasks import Access, SavedGroup, ServerLogin, Task, get_private_dir
 
 

@@ -37,6 +37,7 @@ from steadlib.errors import (
     FormatError,
     LimitError,
     SteadError,
+    StorageError,
     UnavailableError,
 )
 from steadlib.limits import CONTROL_FRAME_MAX, CONTROL_REPLY_MAX
@@ -228,3 +229,9 @@ def _read_exactly(read: Callable[[int], bytes], size: int) -> bytes:
             raise EOFError
         data += block
     return data
+
+
+def encode_failure(error: SteadError | OSError, operation: str) -> dict[str, Any]:
+    if isinstance(error, OSError):
+        error = StorageError(str(error.filename or operation), error.strerror or str(error))
+    return error_to_wire(error)

@@ -8,10 +8,9 @@ from typing import Annotated, ClassVar, get_args, get_origin
 
 from msgspec import Meta, Struct
 
-from steadlib.limits import RING_GENERATION_MAX
+from steadlib.limits import DURATION_MAX_S, RING_GENERATION_MAX
 from steadlib.messages import from_plain
 
-DURATION_MAX_S = 10_000_000  # Almost four months.
 Duration = Annotated[float, Meta(ge=0, le=DURATION_MAX_S)]  # In seconds.
 Revision = Annotated[int, Meta(ge=0, le=RING_GENERATION_MAX)]
 

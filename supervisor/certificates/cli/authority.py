@@ -46,8 +46,8 @@ from supervisor.certificates.messages import (
     SetDnsProvider,
 )
 from supervisor.cli.configuration.config_secret import read_secret
-from supervisor.cli.options import send
 from supervisor.client.sealing import SendRequest
+from supervisor.client.sending import send
 
 # These CAs require an external account binding (EAB) to create an account.
 EAB_AUTHORITIES: Final = ("zerossl", "google")

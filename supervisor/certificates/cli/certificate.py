@@ -11,6 +11,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_outcome, show_rows
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ErrorCode, UnavailableError, UsageError
 from steadlib.limits import SECRET_MAX
 from supervisor.certificates.cli.sealing import (
@@ -28,7 +29,7 @@ from supervisor.certificates.messages import (
     RenewCertificates,
     UploadCertificate,
 )
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 
 wait_option = seconds_option(
     "--wait", "wait_s", "Wait up to SECONDS for the certificate [default: 120]."

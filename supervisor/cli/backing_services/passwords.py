@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from supervisor.cli.configuration.config_secret import build_secret_request
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.config import ApplySecret
 
 

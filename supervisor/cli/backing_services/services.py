@@ -20,7 +20,8 @@ from steadlib.cli.console import say
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import BuildError, NotFoundError, UnavailableError
 from supervisor.cli.backing_services.passwords import store_secret
-from supervisor.cli.options import choose_root, send
+from supervisor.cli.options import choose_root
+from supervisor.client.sending import send
 from supervisor.model.messages.config import ApplyConfig, ChangeSecretReaders
 from supervisor.model.messages.service import (
     FindNeeds,

@@ -10,7 +10,7 @@ from steadlib.cli.console import say, standard_input
 from steadlib.errors import ConfigError
 from supervisor.cli.backing_services.passwords import store_secret
 from supervisor.cli.configuration.config import assignments_to_toml
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.messages.service import ServiceResult
 

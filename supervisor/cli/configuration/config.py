@@ -15,15 +15,22 @@ from hart.config.layers import key_path, merge
 from hart.config.secret_names import generate_secret
 from hart.toml import dumps
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_json, show_lines, standard_input, warn
+from steadlib.cli.console import (
+    format_config_value,
+    say,
+    show_json,
+    show_lines,
+    standard_input,
+    warn,
+)
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import FormatError, UsageError
 from steadlib.limits import COMMAND_WAIT_S, GROUP_CONFIG_MAX
 from steadlib.text import decode_text
 from supervisor.cli.configuration.config_secret import build_secret_request, read_secret
-from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 from supervisor.model.messages.config import (
     ApplyConfig,
     ApplySecret,

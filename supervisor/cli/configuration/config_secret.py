@@ -18,14 +18,15 @@ from steadlib.errors import UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
 from supervisor.base import clock
-from supervisor.cli.options import get_login_name, send
 from supervisor.cli.rules_file import read_rules_file
+from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import (
     SendRequest,
     fetch_named_readers,
     fetch_present_readers,
     seal_value,
 )
+from supervisor.client.sending import send
 from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
 
 

@@ -7,18 +7,22 @@ import tomli_w
 
 from hart.config.redacted import REDACTED
 from steadlib.cli import declare
-from steadlib.cli.console import format_json, say, show_json, show_lines, show_rows, show_toml, warn
+from steadlib.cli.console import (
+    format_config_value,
+    say,
+    show_json,
+    show_lines,
+    show_rows,
+    show_toml,
+    warn,
+)
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.messages import to_plain
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.text import flatten_table
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.config_view import DiffConfig, GetConfigHistory, ShowConfig
-
-
-def format_config_value(value: object) -> str:
-    return "(none)" if value is None else format_json(value)
 
 
 @declare.command(

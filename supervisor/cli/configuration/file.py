@@ -10,10 +10,11 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import UsageError
 from steadlib.limits import GROUP_FILE_MAX
 from supervisor.cli.configuration.config import choose_wait, parse_version_and_file
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 from supervisor.model.groups.files import validate_file_name
 from supervisor.model.messages.file import ListFiles, RemoveFile, UploadFile
 

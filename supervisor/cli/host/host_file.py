@@ -10,7 +10,6 @@ stops and lists the completed and remaining steps. Running it again resumes at t
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -18,18 +17,23 @@ from typing import Any
 from msgspec.structs import replace
 
 from hart.toml import dumps, loads
-from steadlib.cli import questions
-from steadlib.cli.console import format_value, say, show_json, show_lines, show_toml, warn
-from steadlib.cli.file_arguments import read_argument_bytes
+from steadlib.cli.console import (
+    format_config_value,
+    format_value,
+    say,
+    show_json,
+    show_lines,
+    show_toml,
+    warn,
+)
+from steadlib.cli.questions import confirm_steps
 from steadlib.errors import EXIT_DIFFERS, ConflictError, SteadError, UnavailableError
 from steadlib.files import write_atomic
-from steadlib.limits import HOST_FILE_MAX
 from supervisor.base.control.messages import Request
 from supervisor.cli.backup import transfer
 from supervisor.cli.backup.this_host import LOCAL_KINDS
 from supervisor.cli.backup.transfer import restore
-from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.options import require_supported_supervisor, send
+from supervisor.client.sending import require_supported_supervisor, send
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.host_file.entries import describe_entries
 from supervisor.model.host_file.host_plan import (
@@ -125,10 +129,6 @@ def apply_host_file(
     return 0
 
 
-def read_host_file(file: str) -> bytes:
-    return read_argument_bytes(file, limit=HOST_FILE_MAX)
-
-
 def fetch_host_state(root: str | None, *, await_ring: bool = False) -> CurrentHost:
     """Fetch the host's current state, and warn about unreadable spec files."""
     state = send(root, GetHostState(await_ring=await_ring))
@@ -214,20 +214,6 @@ def split_local_steps(host_plan: HostPlan) -> tuple[HostPlan, HostPlan]:
 
 def skip_confirmation(_: int) -> None:
     """Do nothing. This replaces `confirm_steps` when no confirmation is needed."""
-
-
-def confirm_steps(step_count: int) -> None:
-    """Ask the user to confirm the steps, and raise ConflictError if the user declines.
-
-    The prompt is skipped if there are no steps or no terminal.
-    """
-    if not step_count:
-        return
-    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
-        return
-    description = "this step" if step_count == 1 else f"these {step_count} steps"
-    if not questions.confirm(f"apply {description}?"):
-        raise ConflictError("apply", "not confirmed; nothing was changed")
 
 
 def build_request(step: HostStep) -> Request[Any]:

@@ -16,17 +16,13 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_fields, show_json, show_lines, show_outcome
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ConflictError, DeniedError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from steadlib.linux.system_calls import pidfd_open
 from steadlib.messages import to_plain
-from supervisor.cli.options import (
-    choose_root,
-    no_wait_option,
-    seconds_option,
-    send,
-    send_when_started,
-)
+from supervisor.cli.options import choose_root, no_wait_option
+from supervisor.client.sending import send, send_when_started
 from supervisor.model.messages.supervisor import GetSupervisorStatus, Terminate
 from supervisor.systemd.host_setup import SYSTEM, find_unit, run_system_command, set_up_host
 from supervisor.systemd.systemd_unit import (

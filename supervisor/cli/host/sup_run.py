@@ -18,7 +18,8 @@ from steadlib.files import is_absent, make_dirs
 from steadlib.linux.account import can_switch_user, describe_missing_default_user
 from supervisor.cli.host.sup_options import RUN_OPTION_NAMES, build_run_settings, run_options
 from supervisor.cli.load_options import hidden_load_options, read_load_options
-from supervisor.cli.options import choose_root, send
+from supervisor.cli.options import choose_root
+from supervisor.client.sending import send
 from supervisor.cluster.rollout.core.document import key_of
 from supervisor.feature_list import import_from_features
 from supervisor.gossip.keys.keyring import ring_id

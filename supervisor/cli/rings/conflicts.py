@@ -10,7 +10,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows, standard_output
 from steadlib.cli.options import json_option, root_option
 from steadlib.messages import to_plain
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.ring import ListConflicts, ResolveConflict
 
 COLUMNS = ("id", "document", "change", "version", "host", "keys")

@@ -13,9 +13,10 @@ import click
 from steadlib.cli import declare, questions
 from steadlib.cli.console import say, show_fields, show_json, show_rows, warn
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ConflictError, UsageError
 from steadlib.messages import to_plain
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 from supervisor.model.messages.lease import (
     Election,
     GetElection,

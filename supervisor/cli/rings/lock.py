@@ -14,7 +14,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.lock.operator_list import NEVER_LOCKED, OperatorList
 from supervisor.model.lock.operators_file import CLOSED_GROUPS_KEYWORD, FILE_MAX, parse_operators
 from supervisor.model.messages.lock import GetLock, LockStatus, PermitGroup, PinOperators

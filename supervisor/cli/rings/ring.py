@@ -16,7 +16,7 @@ from steadlib.cli.console import format_json, show_fields, show_json, show_rows,
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option, root_option
 from steadlib.sizes import format_size
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.ring import (
     DepartRing,
     DiscoveryStatus,

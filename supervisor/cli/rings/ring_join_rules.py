@@ -10,8 +10,8 @@ import click
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, standard_output
 from steadlib.cli.options import json_option, root_option
-from supervisor.cli.options import send
 from supervisor.cli.rules_file import read_rules_file
+from supervisor.client.sending import send
 from supervisor.model.messages.access import ApplyJoinRules, GetJoinRules
 
 

@@ -20,10 +20,11 @@ from hart.keys.cache import KeyCache, KeyKind, KeyName, RingKey, generate_ring_k
 from steadlib.cli import declare
 from steadlib.cli.console import show_fields, show_rows, standard_output, warn
 from steadlib.cli.options import cache_options, json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ErrorCode, FormatError, NotFoundError, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 from supervisor.gossip.keys.keyring import key_id
 from supervisor.model.messages.access import (
     AddRingKey,

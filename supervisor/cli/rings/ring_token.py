@@ -10,7 +10,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import JOIN_TOKEN_MAX_S
 from supervisor.base.duration import parse_duration
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.model.messages.access import CreateJoinToken, ListJoinTokens, RevokeJoinTokens
 from supervisor.ring.admission.core.tokens import JoinToken
 

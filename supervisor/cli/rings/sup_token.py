@@ -10,7 +10,8 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import OPERATOR_TOKEN_MAX_S
 from supervisor.base.duration import parse_duration
-from supervisor.cli.options import get_login_name, send
+from supervisor.client.login_name import get_login_name
+from supervisor.client.sending import send
 from supervisor.model.messages.access import (
     CreateOperatorToken,
     ListOperatorTokens,

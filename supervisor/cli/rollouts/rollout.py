@@ -12,14 +12,15 @@ from msgspec.structs import replace
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_fields, show_json, show_outcome, show_rows
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import UsageError
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.duration import parse_time
 from supervisor.cli.configuration.config import read_body
-from supervisor.cli.options import seconds_option, send
 from supervisor.cli.rollouts.rollout_watch import SERVING_LABELS, follow
 from supervisor.cli.setting_options import build_request_fields, policy_options
+from supervisor.client.sending import send
 from supervisor.model.messages.deploy import (
     AbortRollout,
     FreezeRollouts,

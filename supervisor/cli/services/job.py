@@ -15,13 +15,15 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_error, show_json, show_outcome
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import SteadError, UnavailableError
 from steadlib.limits import HOLDER_REPLY_S, JOB_NO_RESULT
 from steadlib.local_socket import is_listening
 from supervisor.base.control.names import parse_service_name
 from supervisor.cli.load_options import read_load_options
-from supervisor.cli.options import choose_root, seconds_option, send
+from supervisor.cli.options import choose_root
 from supervisor.cli.services.logs import LogPrinter
+from supervisor.client.sending import send
 from supervisor.model.messages.logs import GetLogs, LogQuery
 from supervisor.model.messages.service import RunOnce, RunResult, StopJob
 from supervisor.model.settings import Settings

@@ -22,8 +22,9 @@ from steadlib.errors import NotFoundError, SteadError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.base.control.names import parse_service_name
 from supervisor.base.duration import parse_period
-from supervisor.cli.options import build_wrong_root_hint, choose_root, send
+from supervisor.cli.options import build_wrong_root_hint, choose_root
 from supervisor.cli.status_format import describe_state_reason
+from supervisor.client.sending import send
 from supervisor.model.messages.logs import GetLogs, LogQuery
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.settings import Settings

@@ -21,20 +21,15 @@ from steadlib.cli import declare
 from steadlib.cli.console import show_error, show_json, show_outcome, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.cli.options import json_option, root_option
-from steadlib.cli.sections import COMMON_SECTION, OTHER_SECTION, SECONDS, option
+from steadlib.cli.sections import COMMON_SECTION, OTHER_SECTION, SECONDS, option, seconds_option
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from steadlib.limits import COMMAND_WAIT_S
 from supervisor.cli.backing_services.services import load_needs
 from supervisor.cli.backing_services.values import load_with_required_values
 from supervisor.cli.load_options import load_options, read_load_options
-from supervisor.cli.options import (
-    choose_root,
-    no_wait_option,
-    require_supported_supervisor,
-    seconds_option,
-    send,
-)
+from supervisor.cli.options import choose_root, no_wait_option
 from supervisor.cli.services.svc_status import FailedName
+from supervisor.client.sending import require_supported_supervisor, send
 from supervisor.model.messages.service import (
     AbsentService,
     LoadService,

@@ -25,8 +25,8 @@ from steadlib.cli.console import (
     warn,
 )
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import EXIT_DIFFERS, NotFoundError, ServiceError, SteadError
-from supervisor.cli.options import seconds_option, send, send_when_started
 from supervisor.cli.status_format import (
     PIPED_COLUMNS,
     add_process_rows,
@@ -36,6 +36,7 @@ from supervisor.cli.status_format import (
     format_service_detail,
     format_status_table,
 )
+from supervisor.client.sending import send, send_when_started
 from supervisor.model.messages.service_status import INVALID_SPEC, GetStatus, ServiceRow
 
 

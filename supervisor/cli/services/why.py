@@ -23,9 +23,10 @@ from supervisor.base.duration import parse_duration, parse_past_time
 from supervisor.base.journal import history
 from supervisor.base.journal.history import JournalEntry, JournalLine
 from supervisor.base.rotating_file import RotatingFile
-from supervisor.cli.options import build_wrong_root_hint, choose_root, send
+from supervisor.cli.options import build_wrong_root_hint, choose_root
 from supervisor.cli.rollouts.rollout import RESULT_LABELS
 from supervisor.cli.status_format import summarize_service
+from supervisor.client.sending import send
 from supervisor.model.messages.deploy import GetRollout
 from supervisor.model.messages.logs import GetJournal
 from supervisor.model.messages.service_status import GetStatus

@@ -24,7 +24,8 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.cli.text_layout import format_value, wrap
 from steadlib.errors import EXIT_DIFFERS
 from supervisor.base.finding import FindingLevel, HostFinding
-from supervisor.cli.options import choose_root, send
+from supervisor.cli.options import choose_root
+from supervisor.client.sending import send
 from supervisor.features.doctor.doctor_probes import collect_facts
 from supervisor.features.doctor.messages import ExamineHost
 from supervisor.features.doctor.rules import run_checks

@@ -19,7 +19,7 @@ from steadlib.cli.file_arguments import read_argument_text
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.limits import CHECK_FILE_MAX
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.drift.messages import CheckRow, RunChecks, Verify
 from supervisor.features.drift.rules import RepairOutcome
 

@@ -15,7 +15,7 @@ from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.names import normalize_group_name
 from supervisor.base.duration import parse_period
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.events.messages import ListEvents
 from supervisor.model.timeline.core.entry import EntryKind
 

@@ -17,8 +17,8 @@ from steadlib.errors import UnavailableError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import RenewCertificates
 from supervisor.cli.backing_services.passwords import store_secret
-from supervisor.cli.options import choose_client, send
 from supervisor.cli.rings.ring_key import wait_option
+from supervisor.client.sending import choose_client, send
 from supervisor.features.expulsion.messages import ExpelMember, ExposedSecret
 
 NAMES_SHOWN = 20

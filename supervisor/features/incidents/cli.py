@@ -25,7 +25,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.cli.sections import RequestSeconds
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.incidents.messages import (
     AddSilence,
     GetIncidentRules,

@@ -14,7 +14,7 @@ from steadlib.cli.console import get_encoding, show_json, show_rows, warn
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from supervisor.base import clock
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.metrics.core.series import from_wire, summarize_series
 from supervisor.features.metrics.core.spans import SPANS
 from supervisor.features.metrics.messages import GetMetrics, Metrics

@@ -16,7 +16,8 @@ from steadlib.cli.console import show_json, show_rows, warn
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import NotFoundError, SteadError, with_next
 from steadlib.limits import PIPELINE_RELEASES, PIPELINE_RELEASES_MAX
-from supervisor.cli.options import choose_root, send
+from supervisor.cli.options import choose_root
+from supervisor.client.sending import send
 from supervisor.features.pipeline.core import pipeline
 from supervisor.features.pipeline.messages import ListRunningReleases, RunningRelease
 from supervisor.service.depot.depot_access import Depots

@@ -9,11 +9,11 @@ from typing import Any
 import click
 
 from steadlib.cli import declare, questions
-from steadlib.cli.console import say, show_json, show_lines, show_rows
+from steadlib.cli.console import format_config_value, say, show_json, show_lines, show_rows
 from steadlib.cli.options import json_option, root_option
+from steadlib.cli.sections import seconds_option
 from steadlib.errors import ConflictError, UsageError
-from supervisor.cli.configuration.config_view import format_config_value
-from supervisor.cli.options import seconds_option, send
+from supervisor.client.sending import send
 from supervisor.features.restore.messages import (
     GetRestore,
     PreviewRestore,

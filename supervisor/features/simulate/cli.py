@@ -11,9 +11,9 @@ from steadlib.cli.console import show_fields, show_json, show_lines
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.messages import to_plain
-from supervisor.cli.options import send
 from supervisor.cli.rollouts.rollout import config_option, parse_target, release_option
 from supervisor.cli.setting_options import build_request_fields, policy_options
+from supervisor.client.sending import send
 from supervisor.features.simulate.messages import RehearsalSummary, RehearseRollout
 
 

@@ -11,7 +11,7 @@ from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.listing import summarize_names
-from supervisor.cli.options import send
+from supervisor.client.sending import send
 from supervisor.features.snapshots.messages import RestoreSnapshot, SaveSnapshot
 
 

@@ -1,6 +1,6 @@
 """Plan the steps that take a host from its current state to the state in a host file.
 
-In addition to the backup tables (see backup/entries.py), a host file has these tables:
+In addition to the backup tables (see entries.py), a host file has these tables:
 
     [service.NAME]           spec file keys (ident, group, channel, binds, …), with defaults
     [config."NAME.GROUP"]    the group's complete configuration
@@ -26,7 +26,7 @@ from typing import Any, Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hart.config.layers import dotted, key_path, merge
+from hart.config.layers import dotted, get_path, key_path, merge
 from hart.config.redacted import REDACTED
 from hart.config.schema import redact
 from hart.toml import dumps, loads
@@ -600,13 +600,6 @@ def diff_fields(before: Mapping[str, object], after: Mapping[str, object]) -> It
     for key in sorted({*before, *after}):
         if before.get(key) != after.get(key):
             yield KeyChange(key, to_serializable(before.get(key)), to_serializable(after.get(key)))
-
-
-def get_path(table: Mapping[str, object], path: Sequence[str]) -> Any:
-    value: Any = table
-    for part in path:
-        value = value.get(part) if isinstance(value, Mapping) else None
-    return value
 
 
 def set_path_default(table: dict[str, object], path: Sequence[str], value: Any) -> None:

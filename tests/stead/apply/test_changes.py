@@ -176,7 +176,7 @@ def test_a_failed_migration_names_its_cause_and_a_log_that_has_its_output(fleet)
 def test_a_rollout_is_attributed_to_the_deployer_behind_the_login(fleet, monkeypatch):
     apply(fleet, build_file(declare("web", 'word = "old"')))
     checkout = Checkout(by="Ann", commit="a" * 40, committed_at=0, dirty=False, file_hash="b" * 64)
-    monkeypatch.setattr("supervisor.cli.options.get_login_name", lambda: "root")
+    monkeypatch.setattr("supervisor.client.sending.get_login_name", lambda: "root")
     monkeypatch.setattr(
         "stead.apply.executor.PublishFleet",
         lambda **fields: PublishFleet(**fields | {"checkout": checkout}),

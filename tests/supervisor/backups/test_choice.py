@@ -10,7 +10,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.restore_time import LATEST, parse_at
+from stead.hosts.restore_time import parse_at
 from stead.project.restoring.releases import list_server_candidates
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import choice
@@ -20,6 +20,7 @@ from supervisor.backups.log_catalog import LogEntry, LogRange
 from supervisor.backups.newest_backup import Lineage
 from supervisor.features.projects.record import Restore
 from supervisor.model.backups.generations import format_generation
+from supervisor.model.backups.moments import LATEST
 from tests.support.explanations import raises_explained
 
 DUMP = Snapshot(id="dump", at=1000, sequence=1)

@@ -10,7 +10,7 @@ import pytest
 
 from hart.root import Root
 from supervisor.api.commands.rings.sup_token import OPERATOR_NAME_PATTERN
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
 from supervisor.model.settings import Settings, check_name
 
 

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from steadlib.errors import FormatError, UsageError
-from supervisor.cli.options import get_login_name
 from supervisor.cli.rings import ring_join_rules, ring_token
+from supervisor.client.login_name import get_login_name
 from supervisor.ring.admission.core.tokens import JoinToken
 
 

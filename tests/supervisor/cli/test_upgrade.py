@@ -1,7 +1,7 @@
 """Tests of detecting a systemd unit that would start the old version after an upgrade."""
 
 from hart.root import Root
-from supervisor.client.upgrade import is_unit_outdated
+from supervisor.cli.host.upgrade import is_unit_outdated
 from supervisor.systemd.host_setup import SystemPaths
 from supervisor.systemd.systemd_unit import render_unit
 

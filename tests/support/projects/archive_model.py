@@ -13,11 +13,11 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from stead.hosts.restore_time import LATEST
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups.choice import Choice, Goal, Source
 from supervisor.backups.log_catalog import LogEntry
 from supervisor.features.projects.record import Record
+from supervisor.model.backups.moments import LATEST
 from tests.support.projects.recovery_model import (
     HOSTS,
     Host,

@@ -31,6 +31,7 @@ from supervisor.features.projects.record import (
 )
 from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import DAY_S, BackupState
+from supervisor.model.backups.moments import LATEST
 
 HOSTS = ("a", "b", "c")
 RELEASE = "shop/shop/1/1"
@@ -413,7 +414,7 @@ class RecoveryModel:
                 record, state, self.last, unreachable, is_from_copy=is_from_copy
             ),
             backup_id=oldest[0].id if oldest else "",
-            at=restore_time.LATEST if at == self.now else at,
+            at=LATEST if at == self.now else at,
             is_move=record.data_host != (step.host or self.listed),
             is_lost=state is None,
             first_backup=first.backup if first else self.last.base_backup,
@@ -445,7 +446,7 @@ class RecoveryModel:
         self, sources: list[choice.Source], goal: choice.Goal, target: Host
     ) -> choice.Choice:
         chosen = choice.choose(sources, goal)
-        if not goal.backup_id and goal.at in (None, restore_time.LATEST):
+        if not goal.backup_id and goal.at in (None, LATEST):
             named = [source for source in sources if source.is_named and goal.at is None]
             self.check_default(chosen, target, named or sources)
         return chosen

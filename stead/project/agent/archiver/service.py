@@ -16,7 +16,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from stead.agent.control import send
 from stead.hosts.preflight import PROGRAM
 from stead.project.agent.archiver.copier import Copier, Source
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
@@ -28,6 +27,7 @@ from supervisor.backups.copy_server import CopyServer
 from supervisor.backups.log_archive.archiver import Archiver as LogArchiver
 from supervisor.backups.log_rules import ServerAddress
 from supervisor.backups.programs import run_guarded
+from supervisor.client.local_supervisor import send
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
 from supervisor.features.projects.messages import ArchiverView, GetArchiverView
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from hart.runtime.local_files import NON_DATA_ENTRIES
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import SurveyCopy
@@ -19,6 +18,7 @@ from steadlib.errors import ConflictError
 from supervisor.backups.programs import compute_reserve
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 COPY_PORTS: Final = range(9641, 9900)  # Each project on a data host takes one.
 

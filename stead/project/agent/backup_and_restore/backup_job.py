@@ -10,7 +10,6 @@ from functools import partial
 from msgspec.structs import asdict
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.agent.control import send
 from stead.project.agent import group_state
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
 from stead.project.agent.backup_and_restore.backups import open_data_set
@@ -21,6 +20,7 @@ from steadlib.errors import ConflictError
 from supervisor.backups import databases
 from supervisor.backups.backup_job import Subject, record_run, run_steps
 from supervisor.backups.backup_settings import APPLICATION, BackupSettings
+from supervisor.client.local_supervisor import send
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import GetStatus
 

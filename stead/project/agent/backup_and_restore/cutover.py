@@ -25,11 +25,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from stead.agent.channel import Channel
-from stead.agent.control import send
 from stead.agent.lock import take_lock
 from stead.hosts.operations import ListVersions
 from stead.hosts.preflight import PROGRAM
-from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH, PROJECTS_DIR
+from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH
 from stead.project.agent import group_state, projects
 from stead.project.agent.backup_and_restore import staging
 from stead.project.agent_protocol import operations
@@ -52,6 +51,7 @@ from supervisor.backups.data_directory import Exchange
 from supervisor.backups.databases import is_loaded
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
+from supervisor.client.local_supervisor import send
 from supervisor.features.projects.data_marks import DataMark, iter_marks
 from supervisor.features.projects.services import (
     OUTCOMES_GROUP,
@@ -65,6 +65,7 @@ from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.service import LoadService, LoadSpec, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import run_system_command
 from supervisor.systemd.systemd_unit import SELINUX_LAUNCHER
 

@@ -10,7 +10,6 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.agent import commands
 from stead.agent.channel import Channel
 from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
-from stead.hosts.protocol import PACKAGES_DIR
 from stead.project.agent import keys, projects
 from stead.project.agent_protocol import operations
 from steadlib.errors import NotFoundError
@@ -18,6 +17,7 @@ from steadlib.files import make_dirs
 from supervisor.backups import databases
 from supervisor.backups.backup_settings import APPLICATION
 from supervisor.backups.kept_packages import link
+from supervisor.model.storage.project_paths import PACKAGES_DIR
 
 
 def find_packages(service: str) -> dict[str, InstalledPackage]:

@@ -15,7 +15,6 @@ from typing import Final
 
 from stead.agent import commands
 from stead.agent.channel import Channel
-from stead.hosts.protocol import PROJECTS_DIR
 from stead.project.agent.backup_and_restore import project_packages
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
 from stead.project.agent.backup_and_restore.backups import open_data_set
@@ -31,6 +30,7 @@ from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import Repository
 from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 # restic writes these in the opposite order, so each snapshot that is sent has all of its data.
 REPOSITORY_PARTS: Final = ("config", "keys", "snapshots", "index", "data")

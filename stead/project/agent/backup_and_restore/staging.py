@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from stead.agent.channel import Channel
-from stead.hosts.protocol import JOURNAL_FILE, PROJECTS_DIR
+from stead.hosts.protocol import JOURNAL_FILE
 from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir
@@ -18,6 +18,7 @@ from supervisor.backups.backup_settings import StagedBackup
 from supervisor.backups.database_backups import sqlite
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import add_user
 
 

@@ -5,7 +5,7 @@ for them. A *spec* holds the settings of one loaded service, and a *recorded* re
 that a backup names. A *host file* is the input of `stead apply`.
 
 - Applying a file uses this module only to install missing packages on request. All other changes
-  use the ordinary commands, which cli/host/host_plan.py selects on the client side.
+  use the ordinary commands, which model/host_file/host_plan.py selects on the client side.
 - A backup contains the groups of this host's own services. In a single-host ring it contains all
   groups, because no other host has a copy.
 - Secrets that this host can read are returned in plain text, so `backup` and `restore` accept only

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.restore_time import LATEST
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups.backup_catalog import Snapshot
 from supervisor.backups.backup_settings import StagedBackup
 from supervisor.backups.log_catalog import LogEntry
 from supervisor.backups.worker.restoring import require_complete, select
+from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.tasks import Stage
 
 LATER = 20270101000000

@@ -17,7 +17,7 @@ from unittest.mock import patch
 import pytest
 
 import stead
-from supervisor.cli import options
+from supervisor.client import sending
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
@@ -228,7 +228,7 @@ class FileScenario:
     def _kill_command(self, old: FleetFile) -> FleetFile:
         fleet, new = self.fleet, self._create_edit(old)
         fleet.wait(SETTLE_S)
-        remaining, send = self.rng.randrange(2, 2 * REQUESTS_MAX), options.send_through
+        remaining, send = self.rng.randrange(2, 2 * REQUESTS_MAX), sending.send_through
         revision, process_count = read_state(fleet.hosts[0]).revision, len(fleet.processes)
 
         def pass_kill_point() -> None:
@@ -242,7 +242,7 @@ class FileScenario:
             pass_kill_point()
             return reply
 
-        with patch.object(options, "send_through", send_until_killed), suppress(CommandKilled):
+        with patch.object(sending, "send_through", send_until_killed), suppress(CommandKilled):
             self._apply(new)
         if read_state(fleet.hosts[0]).revision == revision:
             fleet.wait(30.0)

@@ -14,7 +14,7 @@ from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.lines import PlanLine
 from supervisor.base.control.messages import Request
-from supervisor.cli import options
+from supervisor.client import sending
 from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import PublishFleet
 from supervisor.model.spec.spec import ServiceGroup
@@ -54,7 +54,7 @@ class PlanChecker:
         self._shown: list[PlanLine] = []
         self._remaining: list[plan_steps.Step] = []
         self._running: plan_steps.Step | None = None
-        self._send, self._run_step = options.send_through, Executor.run_step
+        self._send, self._run_step = sending.send_through, Executor.run_step
         show_plan, show_lines = output.show_plan, output.show_plan_lines
 
         def record_plan(plan: FleetPlan, *arguments: Any) -> None:
@@ -70,7 +70,7 @@ class PlanChecker:
 
         monkeypatch.setattr("stead.apply.outline.show_plan", record_plan)
         monkeypatch.setattr(output, "show_plan_lines", record_lines)
-        monkeypatch.setattr(options, "send_through", self._check_request)
+        monkeypatch.setattr(sending, "send_through", self._check_request)
         monkeypatch.setattr(Executor, "run_step", run_step)
 
     def _fail(self, description: str) -> None:
