@@ -23,10 +23,11 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import record
 from stead.apply.backup_keys import derive_service_key
 from steadlib.limits import MIB
-from supervisor.backups.data_set import find_restic
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import choose_recovery
 from supervisor.backups.restic import Repository
+from supervisor.backups.restic_program import find_restic
+from supervisor.client.local_root import ROOT
 from tests.support.fleet.namespaces import find_namespace_obstacle
 from tests.support.plans.data_fleet import BACKUP_KEY, DataFleet, start_data_fleet
 from tests.support.plans.unprivileged_user import get_unprivileged_prefix
@@ -60,7 +61,7 @@ def watch_memory(fleet: DataFleet) -> Iterator[list[int]]:
                 with suppress(OSError):
                     command = (path / "cmdline").read_text()
                     is_restic = f"{fleet.base}/bin/restic" in command
-                    if is_restic or "supervisor.backups.worker.__main__" in command:
+                    if is_restic or "supervisor.backups.worker" in command:
                         sizes.append(int((path / "statm").read_text().split()[1]) * 4096)
 
     (thread := threading.Thread(target=sample)).start()
@@ -94,7 +95,7 @@ def measure_move(fleet: DataFleet) -> None:
 
 def open_repository(fleet: DataFleet, service: str, suffix: str = "") -> Repository:
     return Repository(
-        program=find_restic(),
+        program=find_restic(ROOT),
         address=str(fleet.base / "backups/prod.fleet" / (service + suffix)),
         password=derive_service_key(BACKUP_KEY, service),
         project_dir=fleet.base / "peer",

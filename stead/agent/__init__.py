@@ -1,1 +1,1 @@
-"""Everything that runs on a host besides its supervisor: the agent's operations, and backups."""
+"""The agent, which runs on a host and performs the operations that a command sends over SSH."""

@@ -1,1 +1,1 @@
-"""`stead aws`: CloudFormation and Terraform templates, host bootstrap and diagnostics."""
+"""The CloudFormation and Terraform templates of AWS stacks, and the diagnostics of an instance."""

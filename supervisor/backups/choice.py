@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -17,7 +17,6 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import log_catalog, newest_backup
 from supervisor.backups.backup_catalog import Snapshot
 from supervisor.backups.log_catalog import LogEntry, LogRange, Recovery
-from supervisor.features.projects.record import Restore
 from supervisor.model.backups import generations
 from supervisor.model.backups.moments import LATEST, describe_moment
 
@@ -40,6 +39,15 @@ class Source(Struct, frozen=True, kw_only=True):
     is_maintained: bool = False  # Other locations may only have leftovers.
 
 
+class EarlierRestore(Protocol):
+    """A restore that has replayed the log of `log_generation` until `moment`, unless that is 0."""
+
+    @property
+    def moment(self) -> float: ...
+    @property
+    def log_generation(self) -> int: ...
+
+
 class Goal(Struct, frozen=True, kw_only=True):
     """What the user has asked for, and what is known about the current data.
 
@@ -55,7 +63,7 @@ class Goal(Struct, frozen=True, kw_only=True):
     is_move: bool = False
     is_lost: bool = False
     first_backup: str = ""
-    first_restore: Restore | None = None
+    first_restore: EarlierRestore | None = None
 
 
 class ChosenLog(Struct, frozen=True):

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import fcntl
 import json
-import re
-import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,13 +16,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from hart.ident import Ident
-from hart.installed.tree import InstalledTree
-from steadlib.errors import SteadError
-from steadlib.files import make_dirs, write_atomic
-from steadlib.linux.program import run_program
+from steadlib.files import write_atomic
 from supervisor.backups.data_directory import DataDirectory
 from supervisor.backups.restic import Repository
+from supervisor.backups.restic_program import find_restic
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import (
@@ -37,7 +32,6 @@ from supervisor.model.backups.backup_state import (
 )
 
 HOST_BACKUPS_DIR: Final = "backups"  # It has the repository of HOST_PLACE, and its key.
-VERSION_TIMEOUT_S = 30.0  # This allows for a busy host.
 
 
 class DataSet(Struct, frozen=True, kw_only=True):
@@ -99,7 +93,7 @@ class DataSet(Struct, frozen=True, kw_only=True):
         else:
             address = BackupPlace.parse(place).get_repository_address(self.name)
         return Repository(
-            program=find_restic(),
+            program=find_restic(ROOT),
             address=address,
             password=self.access_file(KEY_FILE),
             project_dir=self.directory,
@@ -120,40 +114,3 @@ class DataSet(Struct, frozen=True, kw_only=True):
         options = {**config, **identity_options, **timeouts}
         ssh_config = "".join(f"{name} {value}\n" for name, value in options.items())
         self.access_file("ssh_config", ssh_config)
-
-
-def find_restic(*, oldest: tuple[int, int] | None = None) -> Path:
-    """Return the host bundle's restic. A host that was installed without it may have its own.
-
-    That one is passed over if its version is before `oldest`.
-    """
-    if package := InstalledTree(ROOT).find(Ident("stead", "backup")):
-        return package.path / "bin/restic"
-    program = shutil.which("restic")
-    if program and (oldest is None or read_restic_version(program) >= oldest):
-        return Path(program)
-    try:
-        return download_restic()
-    except SteadError as error:
-        error.cause += "; no recent restic is installed, so it had to be downloaded"
-        error.next = "install Stead with install.sh, or install a recent restic"
-        raise
-
-
-def read_restic_version(program: str) -> tuple[int, int]:
-    """Return the major and the minor version, or zeros if the program does not tell them."""
-    output = run_program([program, "version"], timeout_s=VERSION_TIMEOUT_S).text
-    match = re.match(r"restic (\d+)\.(\d+)", output)
-    return (int(match[1]), int(match[2])) if match else (0, 0)
-
-
-def download_restic() -> Path:
-    """Return conda-forge's restic, which is downloaded on its first use."""
-    from stead.bundle import tools  # This import is slow.
-
-    directory = ROOT.path / "cache" / "tools"
-    make_dirs(directory, mode=0o755)
-    with (directory / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # Each service has its own worker.
-        tool = tools.provide_tool("restic", tools.find_machine(), directory, ROOT.sources)
-    return tool / "bin/restic"

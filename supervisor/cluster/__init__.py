@@ -1,1 +1,1 @@
-"""Coordination between hosts: rollouts, leases, certificates and the census."""
+"""Coordination between hosts: rollouts, leases and the census."""

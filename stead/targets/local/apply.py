@@ -10,6 +10,7 @@ from contextlib import ExitStack
 
 from msgspec.structs import replace
 
+from stead.agent.restic_download import provide_restic
 from stead.apply.options import ApplyOptions
 from stead.apply.outline import apply_to_target
 from stead.apply.output import show_plan_without_ring
@@ -35,6 +36,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
     if not options.dry_run:
         machine.create_directory()
+        provide_restic(machine.root)
         machine.start_supervisor()
         if uses_own_depot:
             machine.depot.start()

@@ -20,7 +20,7 @@ from steadlib.files import make_dirs, read_optional
 from steadlib.limits import KIB
 from supervisor.backups import copy_server, databases
 from supervisor.backups.data_directory import chown_tree
-from supervisor.backups.data_set import DataSet, find_restic
+from supervisor.backups.data_set import DataSet
 from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import (
     Repository,
@@ -28,8 +28,10 @@ from supervisor.backups.restic import (
     list_label_options,
     read_json_lines,
 )
+from supervisor.backups.restic_program import find_restic
 from supervisor.backups.staging import RESTORE_PURPOSE
 from supervisor.backups.worker.workspace import open_data_set
+from supervisor.client.local_root import ROOT
 from supervisor.model.backups.tasks import FetchCopy, ServeCopies, TakeCopy, TakenCopy
 from supervisor.model.settings import format_listen_address
 
@@ -41,7 +43,7 @@ def _open_own_repository(data: DataSet, key: str) -> Repository:
     directory = data.directory / MOVE_DIR
     address = str(directory / "repository")
     return Repository(
-        program=find_restic(oldest=OLDEST_RESTIC),
+        program=find_restic(ROOT, oldest=OLDEST_RESTIC),
         address=address,
         password=key,
         project_dir=directory,
@@ -98,7 +100,7 @@ def fetch_copy(task: FetchCopy) -> None:
     directory = data.locate(task.service)
     directory.check_replaceable()
     source = Repository(
-        program=find_restic(oldest=OLDEST_RESTIC),
+        program=find_restic(ROOT, oldest=OLDEST_RESTIC),
         address=f"rest:http://{format_listen_address((task.ip, task.port))}/",
         password=task.key,
         project_dir=data.directory,

@@ -19,11 +19,12 @@ import msgspec
 from steadlib.errors import ServiceError, SteadError, with_next
 from steadlib.limits import MIB
 from supervisor.api.host import Host
+from supervisor.backups import worker
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, error_from_wire, ignore
 from supervisor.base.text import shorten_line
 from supervisor.fleet.core.backup_rules import PROBLEM_MAX
-from supervisor.model.backups.tasks import ROOT_VARIABLE, WORKER_MODULE, Outcome, Task
+from supervisor.model.backups.tasks import ROOT_VARIABLE, Outcome, Task
 from supervisor.service import error_isolation
 
 STOP_WAIT_S: Final = 20.0  # An archiver saves its last commits before it exits.
@@ -35,7 +36,7 @@ async def run_task[Result](
 ) -> Result:
     """Return a task's result, or raise its error. If this is cancelled, the worker is stopped."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", WORKER_MODULE),
+        *(sys.executable, "-P", "-m", worker.__name__),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

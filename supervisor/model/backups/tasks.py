@@ -1,6 +1,6 @@
 """The tasks that a supervisor gives to a worker process for one service's data, and their results.
 
-The worker is `supervisor.backups.worker.__main__`. It reads one task from stdin, reports its progress
+The worker is `supervisor.backups.worker`. It reads one task from stdin, reports its progress
 on stderr, and writes an `Outcome` to stdout. It exits when stdin is closed.
 
 Data is first *staged*, which builds and verifies it next to the live data, and then *switched* in
@@ -17,7 +17,6 @@ from msgspec import Meta, Struct
 from hart.root import Root
 from steadlib.messages import from_plain
 
-WORKER_MODULE: Final = "supervisor.backups.worker.__main__"
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
 Word = Annotated[str, Meta(pattern=r"\A\S+\Z")]
 

@@ -5,10 +5,8 @@ import os
 
 import pytest
 
-from hart.root import Root
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError
 from steadlib.linux.program import ProgramResult
-from supervisor.backups import data_set
 from supervisor.backups.restic import (
     classify_failure,
     has_vanished,
@@ -91,15 +89,3 @@ def test_restore_excludes_selinux_labels(tmp_path, monkeypatch):
     labels = {(tmp_path, "security.selinux"): b"default_t"}
     monkeypatch.setattr(os, "getxattr", lambda *key: labels[key])
     assert list_label_options(tmp_path / "new") == ["--exclude-xattr=security.selinux"]
-
-
-@pytest.mark.parametrize(("version", "is_used"), [("0.14.0", False), ("0.17.3", True)])
-def test_a_restic_that_is_too_old_is_passed_over(tmp_path, monkeypatch, version, is_used):
-    program, downloaded = tmp_path / "restic", tmp_path / "downloaded"
-    program.write_text(f"#!/bin/sh\necho restic {version} compiled with go\n")
-    program.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(data_set, "ROOT", Root(tmp_path))
-    monkeypatch.setattr(data_set, "download_restic", lambda: downloaded)
-    assert data_set.find_restic() == program
-    assert data_set.find_restic(oldest=(0, 17)) == (program if is_used else downloaded)
