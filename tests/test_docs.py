@@ -123,21 +123,29 @@ def test_the_index_lists_every_page() -> None:
     ] == []
 
 
-def test_architecture_page_lists_every_directory() -> None:
-    """New contributors rely on these tables to find code."""
+@pytest.mark.parametrize("component", ["stead", "supervisor"])
+def test_architecture_page_shows_the_enforced_layers(component: str) -> None:
     page = (PROJECT / "docs" / "internals" / "architecture.md").read_text()
-    tables = {
-        rows[0]: rows[1]
-        for rows in re.findall(r"^\| `([\w/]+)/` \| Contains \|\n((?:\|.*\n)+)", page, re.MULTILINE)
+    (block,) = re.findall(rf"^```text\n{component}/\n((?:  .*\n)+)```", page, re.MULTILINE)
+    # Two spaces separate the directories of a layer, and at least three precede its description.
+    shown = [set(line.strip().split("   ")[0].split()) for line in block.splitlines()]
+    settings = tomllib.loads((PROJECT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    (contract,) = (item for item in settings["contracts"] if item.get("containers") == [component])
+    directories = {file.parent.name for file in (PROJECT / component).glob("*/*.py")}
+    enforced = [directories.intersection(layer.split(" | ")) for layer in contract["layers"]]
+    assert shown == [layer for layer in enforced if layer]
+
+
+def test_every_directory_says_what_it_contains() -> None:
+    """The architecture page refers new contributors to these docstrings."""
+    directories = {
+        file.parent for component in PACKAGE_DIRS for file in (PROJECT / component).glob("*/*.py")
     }
-    for component in PACKAGE_DIRS:
-        mentioned = {
-            name
-            for row in tables[component].splitlines()
-            for name in re.findall(r"`(\w+)/`", row.split("|")[1])
-        }
-        directories = {file.parent.name for file in (PROJECT / component).glob("*/*.py")}
-        assert directories - mentioned == set(), component
+    assert [
+        directory
+        for directory in sorted(directories)
+        if not (directory / "__init__.py").read_text().startswith('"""')
+    ] == []
 
 
 def test_nginx_example_has_every_setting_that_error_messages_recommend() -> None:
