@@ -16,8 +16,8 @@ from steadlib.errors import ErrorCode, SteadError
 from supervisor.base import clock
 from supervisor.base.journal import history
 from supervisor.base.journal.writer import Journal
-from supervisor.holder.protocol import CauseCode
 from supervisor.model.settings import Settings
+lazy from supervisor.holder.protocol import CauseCode
 
 
 def read_kills(root: Root, within_s: float) -> list[str]:
