@@ -257,8 +257,12 @@ def test_http_requests_have_one_rule_for_proxies_and_certificates() -> None:
     assert own == {"steadlib/http/session.py", "steadlib/http/connection.py", in_sandbox, direct}
 
 
-# one state of a ring; the process table; what composes the host
-FREE_TO_ASSIGN = ("gossip/", "holder/", "daemon.py")
+FREE_TO_ASSIGN = (
+    # one state of a ring; the process table; what composes the host
+    *("gossip/", "holder/", "daemon.py"),
+    # These two fill in the document that describes a backup, as other code fills in a message.
+    *("backups/backup_job.py", "backups/staging.py"),
+)
 # A message may be filled in step by step.
 MESSAGE_VARIABLES = ("row.", "status.", "reply.", "options.")
 OF_ERRORS = frozenset({"thing", "cause", "next", "data"})
