@@ -17,7 +17,7 @@ from typing import Final
 from depot.client.api import Depot
 from depot.client.lifecycle import fetch_inventory
 from hart.root import DEFAULT_ROOT, Root
-from stead.agent import control, depot_packages
+from stead.agent import depot_packages
 from stead.agent.channel import Channel
 from stead.agent.depot_certificate import ensure_certificate, read_authority
 from stead.hosts.depot_unit import (
@@ -45,12 +45,13 @@ from steadlib.files import write_atomic
 from steadlib.http.connection import LOOPBACK
 from steadlib.polling import poll_until
 from supervisor.base import clock
-from supervisor.cli.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
-from supervisor.cli.systemd.systemd_unit import adapt_to_selinux, render_unit
+from supervisor.client.local_supervisor import send
 from supervisor.features.pipeline.release_reporter import read_report_token, write_report_token
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.fleet.depot_token_file import store_token
 from supervisor.fleet.messages import ShareDepotToken
+from supervisor.systemd.host_setup import SYSTEM, add_user, run_system_command, write_if_changed
+from supervisor.systemd.systemd_unit import adapt_to_selinux, render_unit
 
 ROOT: Final = Root(DEFAULT_ROOT)
 TLS_FILE: Final = Path(DEPOT_SETTINGS_DIR, "tls.pem")
@@ -90,7 +91,7 @@ def start_depot(request: StartDepot, channel: Channel) -> DepotAddress:
 
 def share_token(url: str, token: str) -> None:
     store_token(ROOT, url, token)
-    control.send(ShareDepotToken())
+    send(ShareDepotToken())
 
 
 def share_new_token(url: str) -> str:

@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from hart.config.layers import get_path
 from hart.toml import loads
 from stead.files.fleet_file import SecretEntry, SecretKey
 from stead.plan.configuration import build_reference
@@ -38,7 +39,6 @@ from stead.plan.secrets.actions import (
 from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
 from steadlib.errors import SteadError, UnavailableError
-from supervisor.cli.host.host_plan import get_path
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
