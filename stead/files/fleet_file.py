@@ -25,6 +25,7 @@ from typing import Any, Final, Self
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hart.config.layers import get_path
 from hart.ident import ORIGIN, Ident
 from hart.keys.format import PublicSigningKey, parse_key
 from hart.toml import dumps, loads
@@ -60,7 +61,7 @@ from stead.files.sites import (
 )
 from stead.hosts.login import Login
 from stead.hosts.site_settings import parse_authority, parse_trusted_proxies
-from steadlib.cli.file_arguments import read_argument_text
+from steadlib.cli.file_arguments import read_argument_text, read_host_file
 from steadlib.errors import FormatError, LimitError, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.limits import (
@@ -72,19 +73,17 @@ from steadlib.limits import (
     TRUST_MAX,
 )
 from steadlib.spelling import did_you_mean, find_nearest
-from supervisor.cli.host.host_file import read_host_file
-from supervisor.cli.host.host_plan import (
-    DesiredHost,
-    get_path,
-    get_subtables,
-    parse_group,
-    parse_tables,
-)
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.core.declaration import (
     DeclaredReboots,
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.model.host_file.host_plan import (
+    DesiredHost,
+    get_subtables,
+    parse_group,
+    parse_tables,
+)
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.secrets.versions import name_version
 from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
@@ -489,9 +488,10 @@ def parse_services(
 ) -> tuple[DesiredHost, dict[str, ServiceEntry]]:
     """Return the specs and configurations as a host file has them, and each service's entry."""
     tables, spec_tables = {}, {}
+    known_keys = {*SPEC_KEYS, *PLACEMENT_KEYS} - {"private_network"}  # That follows from [fleet].
     for name, values in get_subtables(document, "service", source).items():
         tables[name] = Fields(values, f"{source} [service.{name}]")
-        require_known_keys(tables[name], {*SPEC_KEYS, *PLACEMENT_KEYS}, "spec-file.md")
+        require_known_keys(tables[name], known_keys, "spec-file.md")
         spec_tables[name] = {key: values[key] for key in values if key not in PLACEMENT_KEYS}
         if "plan" in values:
             spec_tables[name]["ident"] = str(

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from hart.config.layers import dotted
+from hart.config.layers import dotted, get_path
 from hart.config.secret_reference import RING, references
 from stead.apply.group_validation import fetch_verdicts
 from stead.apply.ring import Ring
@@ -46,12 +46,6 @@ from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields
 from supervisor.certificates.core.documents import INTERNAL_CA
 from supervisor.certificates.messages import ListCertificates
-from supervisor.cli.host.host_plan import (
-    get_non_default_fields,
-    get_path,
-    list_possible_secrets,
-    strip_secrets,
-)
 from supervisor.fleet.core.comparison import Standing, without_keys
 from supervisor.fleet.core.declaration import (
     ConfigScope,
@@ -68,6 +62,11 @@ from supervisor.fleet.planning_messages import (
     GroupVerdict,
 )
 from supervisor.model.groups.config import hash_text
+from supervisor.model.host_file.host_plan import (
+    get_non_default_fields,
+    list_possible_secrets,
+    strip_secrets,
+)
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
@@ -268,6 +267,7 @@ def export_service(
 ) -> dict[str, object]:
     roles = list(declaration.services[spec.name].roles)
     table = {**get_non_default_fields(spec), "roles": roles}
+    table.pop("private_network", None)  # It follows from [fleet].
     table |= export_site(spec, declaration, state)
     data = declaration.data.get(spec.name, DeclaredData())
     flags = {"disposable-data": data.is_disposable, "separate-data": data.is_separate}

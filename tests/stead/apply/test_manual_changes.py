@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stead.apply.ring import Ring
 from supervisor.base.clock import format_timestamp
-from supervisor.cli.clients import sign_locally
+from supervisor.client.clients import sign_locally
 from supervisor.cluster.rollout.core.document import Result
 from supervisor.fleet.group_states import GroupStates
 from supervisor.model.groups.config import make_config_key
@@ -167,4 +167,8 @@ def test_a_killed_rotation_leaves_no_key_behind(fleet, people, monkeypatch, is_l
     monkeypatch.setattr(Ring, "send", send_and_die)
     apply(fleet, text, "--yes", "--rotate", "s", code=130)
     fleet.wait(90)
+    assert get_password(fleet) == before  # Only a revision puts a value in force.
+    monkeypatch.setattr(Ring, "send", send)
+    apply(fleet, text, "--dry-run")
+    apply(fleet, text, "--yes", "--rotate", "s")
     assert get_password(fleet) != before

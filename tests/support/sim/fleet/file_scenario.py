@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from random import Random
 from typing import Any, Final
@@ -17,7 +18,7 @@ from unittest.mock import patch
 import pytest
 
 import stead
-from supervisor.cli import options
+from supervisor.client import sending
 from supervisor.cluster.rollout.core.document import Mode
 from supervisor.model.spec.spec import ServiceGroup
 from tests.support.ring.operator_keys import OperatorAccounts
@@ -115,7 +116,7 @@ class FileScenario:
             self._apply_successfully(file)
             if has_survived:
                 return
-            file = self._editor.edit(file)
+            file = replace(self._editor.edit(file), private_network=self.rng.random() < 0.5)
             names = [name for name, service in file.services.items() if service.has_secret]
             is_rotated = bool(names) and self.rng.random() < 0.5
             rotation = ("--rotate", self.rng.choice(names)) if is_rotated else ()
@@ -228,7 +229,7 @@ class FileScenario:
     def _kill_command(self, old: FleetFile) -> FleetFile:
         fleet, new = self.fleet, self._create_edit(old)
         fleet.wait(SETTLE_S)
-        remaining, send = self.rng.randrange(2, 2 * REQUESTS_MAX), options.send_through
+        remaining, send = self.rng.randrange(2, 2 * REQUESTS_MAX), sending.send_through
         revision, process_count = read_state(fleet.hosts[0]).revision, len(fleet.processes)
 
         def pass_kill_point() -> None:
@@ -242,7 +243,7 @@ class FileScenario:
             pass_kill_point()
             return reply
 
-        with patch.object(options, "send_through", send_until_killed), suppress(CommandKilled):
+        with patch.object(sending, "send_through", send_until_killed), suppress(CommandKilled):
             self._apply(new)
         if read_state(fleet.hosts[0]).revision == revision:
             fleet.wait(30.0)

@@ -1,1 +1,0 @@
-"""The worker process that backs up, restores and moves the data of a fleet's service."""
