@@ -463,7 +463,7 @@ def test_a_dry_run_with_the_plan_policy_reports_manual_changes(
         with monkeypatch.context() as patcher:
             patcher.setattr(StackApply, "_read_ring", read_ring)
             patcher.setattr(StackApply, "_apply_to_ring", APPLY_TO_RING)
-            patcher.setattr("stead.targets.aws.apply.apply_through", lambda *row: row[3].drift)
+            patcher.setattr("stead.targets.aws.apply.apply_through", lambda *row, **_: row[3].drift)
             return apply(*edits, dry_run=True)
 
     assert list_drift() == ()
