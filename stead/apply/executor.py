@@ -79,6 +79,8 @@ class Executor:
                 self._secrets.prepare(can_prompt=self._options.can_prompt)
             case plan_steps.GrantSecretAccess():
                 self._secrets.grant_access()
+            case plan_steps.AwaitSecretReaders():
+                self._secrets.await_readers()
             case plan_steps.RemoveSecretAccess():
                 self._secrets.remove_access()
             case _:
@@ -93,8 +95,10 @@ class Executor:
             case plan_steps.ShareCertificate():
                 self._ring.send_to(step.member_id, step.request)
             case plan_steps.SetCertificateAuthority():
+                self._ring.choose_authority(step.member_id, step.choice)
+            case plan_steps.StageCertificateAuthority():
                 try:
-                    self._ring.choose_authority(step.member_id, step.choice)
+                    self._ring.choose_authority(step.member_id, step.choice, step.version)
                 except UnavailableError as error:
                     error.next = "check DNS, port 80 and certificates in [fleet]"
                     raise

@@ -28,7 +28,7 @@ from stead.files.fleet_file import FleetFile
 from stead.files.refusals import refuse_all
 from stead.plan import placement, ring_checks
 from stead.plan.backups import refuse_unprotected_data
-from stead.plan.certificates import needs_certificates
+from stead.plan.certificates import choose_staged_authority, needs_certificates
 from stead.plan.configuration import build_drafts, describe_unowned_keys
 from stead.plan.declaring import build_declaration, declare_as_written, list_origin_keys
 from stead.plan.fleet_plan import FleetPlan
@@ -135,7 +135,9 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
     only_hosts = Declaration(hosts=layout.hosts)
     secrets = read_inputs(ring, completion.fleet, only_hosts, state, setup, options.rotated_secrets)
     fleet = choose_secret_versions(secrets, options.earlier_secrets)
-    declaration = build_declaration(fleet, layout, state, releases.records)
+    certificates = fetch_certificates(ring, fleet, state)
+    staged_authority = choose_staged_authority(replace(secrets, fleet=fleet), certificates)
+    declaration = build_declaration(fleet, layout, state, releases.records, staged_authority)
     verdicts = check_declaration(
         ring, replace(completion, fleet=fleet), declaration, state, options
     )
@@ -146,7 +148,7 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
         declaration=declaration,
         verdicts=verdicts,
         secrets=replace(secrets, fleet=fleet, declaration=declaration),
-        certificates=fetch_certificates(ring, fleet, state),
+        certificates=certificates,
         logins=read_logins(target, layout, state, options),
         has_own_depot=target.machines.own_depot is not None,
         has_cloud_stack=target.stack is not None,

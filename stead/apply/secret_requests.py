@@ -1,8 +1,9 @@
 """Send the requests that carry out a plan for secrets.
 
 1. Before the declaration is published, the runner obtains and stores the new values. It leaves a
-   *consent*, the permission to add certain hosts, with present readers.
-2. After the publication, it waits until those hosts are readers, and gives AWS roles their access.
+   *consent*, the permission to add certain hosts, with present readers. It then grants the access
+   that no host can, as that of AWS roles.
+2. After the publication, it only waits until those hosts are readers.
 3. Once the hosts have converged, it removes the readers that have lost their roles.
 
 A value's *stamp* is the time at which it was set. An *excluded* reader is recorded as removed, and
@@ -30,7 +31,7 @@ from stead.plan.secrets.actions import (
     AllowInstances,
     CopiedValue,
     DeleteRules,
-    FollowUp,
+    Grant,
     Removal,
     RemoveHosts,
     RemoveInstances,
@@ -40,11 +41,7 @@ from stead.plan.secrets.actions import (
 )
 from stead.plan.secrets.inputs import Inputs, list_access
 from stead.plan.secrets.plan import SecretPlan, plan_removals
-from steadlib.errors import (
-    ConflictError,
-    NotFoundError,
-    UnavailableError,
-)
+from steadlib.errors import ConflictError, NotFoundError
 from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
 from supervisor.cli.options import get_login_name
 from supervisor.fleet.core.declaration import Declaration
@@ -82,6 +79,13 @@ def read_inputs(
     )
 
 
+def _build_wait(action: AddHosts) -> AwaitReaders:
+    keys = tuple(key for keys in action.keys_by_reader.values() for key in keys)
+    return AwaitReaders(
+        group=action.group, keys=keys, added=action.member_ids, wait_s=READERS_WAIT_S
+    )
+
+
 class SecretRunner:
     """One execution of a plan. Call the public methods in the order of their definitions."""
 
@@ -104,13 +108,19 @@ class SecretRunner:
                 self._store_value(store)
 
     def grant_access(self) -> None:
-        """Do what follows the publication at once, even if the command does not wait."""
+        """Give the access that the hosts could not give after the publication."""
+        for addition in self._plan.new_hosts:
+            if addition.needs_operator:
+                self._begin_addition(addition)
+        for action in self._plan.grants:
+            with self._log.running(action.line):
+                self._grant(action)
+
+    def await_readers(self) -> None:
+        """Wait until the present readers have encrypted the secrets for the new hosts."""
         for addition in self._plan.new_hosts:
             with self._log.running(addition.line):
-                self._finish_addition(addition)
-        for action in self._plan.follow_ups:
-            with self._log.running(action.line):
-                self._follow_up(action)
+                self._ring.send(_build_wait(addition))
 
     def remove_access(self) -> None:
         """Finish the removals that the hosts have not. Call this once the hosts have converged.
@@ -135,30 +145,19 @@ class SecretRunner:
             request = ConsentToReaders(group=action.group, member_ids=action.member_ids, keys=keys)
             self._ring.send_to(reader, request)
 
-    def _finish_addition(self, action: AddHosts) -> None:
-        """Wait until the present readers have encrypted the secrets for the new hosts."""
+    def _begin_addition(self, action: AddHosts) -> None:
         ring, group = self._ring, action.group
-        is_locked = self._plan.inputs.state.facts.is_locked
-        if is_locked and action.excluded:  # Only an operator's signature undoes a removal.
+        if not action.is_immediate:
             ring.send(ExcludeReaders(group=group, allow=action.excluded))
-        keys = tuple(key for keys in action.keys_by_reader.values() for key in keys)
-        wait = AwaitReaders(group=group, keys=keys, added=action.member_ids, wait_s=READERS_WAIT_S)
-        try:
-            ring.send(wait)
-        except UnavailableError:
-            if not is_locked:
-                raise
-            # The wait has timed out. A reader that has lost its permit for the group cannot pass a
-            # certificate on by itself, so the command sends it a signed request.
-            for reader in action.keys_by_reader:
-                ring.send_to(reader, ChangeSecretReaders(group=group, add=list(action.member_ids)))
-        # The host that is about to write the rules for AWS instances may be a new reader itself,
-        # so the same wait is repeated there.
-        for rules in self._plan.follow_ups:
+            return
+        for reader in action.keys_by_reader:
+            ring.send_to(reader, ChangeSecretReaders(group=group, add=list(action.member_ids)))
+        # The host that is about to write the rules for AWS instances must know that it is a reader.
+        for rules in self._plan.grants:
             if isinstance(rules, WriteRules) and rules.group == group:
-                ring.send_to(rules.author, wait)
+                ring.send_to(rules.author, _build_wait(action))
 
-    def _follow_up(self, action: FollowUp) -> None:
+    def _grant(self, action: Grant) -> None:
         match action:
             case StoreValue():
                 self._store_value(action)
@@ -225,6 +224,8 @@ class SecretRunner:
                     self._remove_hosts(action, due)
             case RemoveInstances():
                 self._ring.send(ExcludeReaders(group=action.group, exclude=action.reader_ids))
+            case WriteRules():
+                self._write_rules(action)
             case DeleteRules():
                 self._ring.send_to(action.author, ChangeSecretReaders(group=action.group, rules=""))
             case StopAlerts():

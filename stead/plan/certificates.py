@@ -2,7 +2,8 @@
 
 - A fleet with `domains` gets the CA in `certificates`, or else Let's Encrypt. If the file has never
   had that key, a CA that the ring already has stays. The same goes for `certificates-trust`.
-- A new CA must issue the certificates that are in use before it replaces the present one.
+- The first CA is set at once. A later one is only *staged*: it issues the certificates that are in
+  use, and the declaration names it. The hosts switch to it once the change is complete.
 - A certificate that is restricted to certain hosts, as that of a former project is, is also given
   to the other hosts of the proxy.
 - Secrets of the proxy that only lost hosts could read are discarded, and are then created again.
@@ -30,7 +31,9 @@ from stead.plan.plan_steps import (
     DiscardCertificates,
     SetCertificateAuthority,
     ShareCertificate,
+    StageCertificateAuthority,
 )
+from stead.plan.restoration import plan_restorations
 from stead.plan.secrets.inputs import Inputs, list_access
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import (
@@ -38,6 +41,9 @@ from supervisor.certificates.core.documents import (
     DNS_SECRET,
     INTERNAL_CA,
     covers,
+    find_staged_version,
+    identify_authority,
+    name_staged_secret,
     iter_restricted_names,
     secret_name,
 )
@@ -45,6 +51,11 @@ from supervisor.certificates.messages import (
     CertificateList,
     ChangeCertificateHosts,
 )
+from supervisor.fleet.core.declaration import StagedAuthority
+from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.messages import build_unversioned_error
+from supervisor.fleet.planning_messages import SecretFacts
+from supervisor.model.groups.config import hash_text
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.restrictions import is_certificate_secret
 
@@ -67,57 +78,97 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> Iterator[Cert
             stored_keys=tuple(inputs.state.get_group(PROXY_GROUP).secrets),
         )
     yield from _plan_sharings(inputs)
-    yield from _plan_authority(inputs, listing, lost_keys)
+    staged = inputs.declaration.staged_authority
+    if (account := _find_account(inputs, listing)) is None:
+        yield from _plan_first_authority(inputs)
+    elif staged is not None and staged != inputs.state.fleet.declaration.staged_authority:
+        yield _plan_staging(inputs, listing, account, staged)
 
 
-def _plan_authority(
-    inputs: Inputs, listing: CertificateList, lost_keys: tuple[str, ...]
-) -> Iterator[SetCertificateAuthority]:
+def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedAuthority | None:
+    """Return the CA that the declaration names as the successor of the present one, if any."""
+    fleet, state, present = inputs.fleet, inputs.state, listing.authority
+    if not needs_certificates(fleet) or not present or _find_account(inputs, listing) is None:
+        return None
+    if any(step.documents for step in plan_restorations(inputs)):
+        return None
+    old, secrets = state.fleet.declaration, state.get_group(PROXY_GROUP).secrets
+    present_id = identify_authority(present.directory, present.trust_anchor)
+    staged = old.staged_authority
+    pending = staged if staged is not None and staged.replaces == present_id else None
+    name = fleet.certificates or DEFAULT_AUTHORITY
+    if not (fleet.certificates or old.certificates):
+        name = pending.name if pending is not None else present.directory
+    trust_hash = hash_text(fleet.trusted_cas) if fleet.trusted_cas else ""
+    if pending is not None and (name, trust_hash) == (pending.name, old.trust_hash):
+        if name_staged_secret(pending.version) in secrets:
+            return pending  # CAs limit how often they issue the same certificate.
+    elif _is_in_force(listing, name, inputs):
+        return None
+    if state.fleet.format < FORMAT:
+        raise build_unversioned_error("the supervisor")
+    versions = [*map(find_staged_version, secrets), staged.version if staged is not None else 0]
+    version = max(round(state.facts.now * 1000), max(versions) + 1)
+    return StagedAuthority(version=version, name=name, replaces=present_id)
+
+
+def _find_account(inputs: Inputs, listing: CertificateList) -> SecretFacts | None:
+    """Return the ring's account at its CA, unless it or the DNS provider's settings are lost."""
+    if not listing.authority or {ACCOUNT_SECRET, DNS_SECRET}.intersection(_list_lost_keys(inputs)):
+        return None
+    return inputs.state.get_group(PROXY_GROUP).secrets.get(ACCOUNT_SECRET)
+
+
+def _plan_first_authority(inputs: Inputs) -> Iterator[SetCertificateAuthority]:
     # This import is slow, and most fleets without domains never need it.
     from stead.hosts.certificates import describe_authority
 
-    fleet, state = inputs.fleet, inputs.state
-    secrets = state.get_group(PROXY_GROUP).secrets
-    authority = fleet.certificates or DEFAULT_AUTHORITY
-    # The ring's account at its CA is a secret. It counts as absent if it, or the secret with the
-    # DNS provider's settings, is lost.
-    account = secrets.get(ACCOUNT_SECRET) if listing.authority else None
-    if {ACCOUNT_SECRET, DNS_SECRET}.intersection(lost_keys):
-        account = None
-    if account and listing.authority:
-        if not (fleet.certificates or state.fleet.declaration.certificates):
-            authority = listing.authority.directory
-        if _is_in_force(listing, authority, inputs):
-            return
-    access = list_access(inputs)[PROXY_GROUP]
-    readers = access.list_first_readers()
-    if not readers and account is None:
+    fleet, access = inputs.fleet, list_access(inputs)[PROXY_GROUP]
+    if not (readers := access.list_first_readers()):
         return  # No host of the proxy is in the ring yet.
-    rows = list(listing.rows) if account is not None else []
-    affected = find_affected_names(rows, fleet.domains, _list_former_domains(inputs))
+    name, recipients = fleet.certificates or DEFAULT_AUTHORITY, inputs.state.to_recipients(readers)
+    yield SetCertificateAuthority(
+        lines=(PlanLine("add", "certificate authority", describe_authority(name)),),
+        choice=ChooseAuthority(PROXY_GROUP, name, fleet.trusted_cas, recipients, renew=()),
+        member_id=_choose_recipient(inputs, access.hosts),
+    )
+
+
+def _plan_staging(
+    inputs: Inputs, listing: CertificateList, account: SecretFacts, staged: StagedAuthority
+) -> StageCertificateAuthority:
+    from stead.hosts.certificates import describe_authority
+
+    fleet, state = inputs.fleet, inputs.state
+    affected = find_affected_names(listing.rows, fleet.domains, _list_former_domains(inputs))
     renewed = (*affected.existing, *affected.of_other_services)
-    reason = describe_authority(authority)
+    reason = describe_authority(staged.name)
     if renewed:
         reason += f"; it first issues those of {summarize_names(renewed)}"
-    # Hosts accept a new account only from a reader of the present one.
-    contact = inputs.choose_contact(account.readers if account else access.hosts)
     # The operator must confirm a CA that browsers do not trust, or one that affects the domains of
     # services outside the file.
-    is_risky = authority in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)
-    action = "change" if account else "add"
-    line = PlanLine(action, "certificate authority", reason, is_removal=bool(renewed) and is_risky)
-    yield SetCertificateAuthority(
-        lines=(line,),
-        choice=ChooseAuthority(
-            PROXY_GROUP,
-            authority,
-            fleet.trusted_cas,
-            readers=() if account else state.to_recipients(readers),
-            renew=renewed,
-        ),
-        # Without that member's control socket, the responding host gets the request.
-        member_id=contact if contact in inputs.sockets else state.facts.member_id,
+    is_risky = staged.name in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)
+    line = PlanLine(
+        "change", "certificate authority", reason, is_removal=bool(renewed) and is_risky
     )
+    # The proxy's new hosts may be the only ones that are left for the switch.
+    wanted = list_access(inputs)[PROXY_GROUP].list_first_readers()
+    readers: list[str] = []  # Those of the present account.
+    if not wanted.issubset(account.readers):
+        readers = state.to_recipients(wanted.union(state.members.keys() & account.readers))
+    return StageCertificateAuthority(
+        lines=(line,),
+        choice=ChooseAuthority(PROXY_GROUP, staged.name, fleet.trusted_cas, readers, renewed),
+        # Hosts accept a new account only from a reader of the present one.
+        member_id=_choose_recipient(inputs, account.readers),
+        version=staged.version,
+    )
+
+
+def _choose_recipient(inputs: Inputs, member_ids: Iterable[str]) -> str:
+    """Return one of the members if the command has its socket, or else the responding host."""
+    contact = inputs.choose_contact(member_ids)
+    return contact if contact in inputs.sockets else inputs.state.facts.member_id
 
 
 def _is_in_force(listing: CertificateList, authority: str, inputs: Inputs) -> bool:

@@ -20,6 +20,7 @@ from supervisor.fleet.core.declaration import (
     DeclaredReboots,
     DeclaredService,
     DeclaredSite,
+    StagedAuthority,
 )
 from supervisor.model.groups.config import hash_text
 
@@ -31,7 +32,7 @@ def declare_as_written(fleet: FleetFile, state: RingState, setup: HostSetup) -> 
 
 
 def build_declaration(
-    fleet: CompletedFleet, layout: Layout, state: RingState, records: Records
+    fleet: CompletedFleet, layout: Layout, state: RingState, records: Records, staged_authority: StagedAuthority | None = None,
 ) -> Declaration:
     """Return a file's declaration. `records` has the builds, and the keys that signed them."""
     previous = state.fleet.declaration
@@ -63,6 +64,7 @@ def build_declaration(
         reboots=DeclaredReboots() if LOCAL_HOST in fleet.hosts else fleet.reboots,
         certificates=fleet.certificates,
         trust_hash=hash_text(fleet.trusted_cas) if fleet.trusted_cas else "",
+        staged_authority=staged_authority,
         needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
         choices=fleet.choices,
         implied_secrets=fleet.implied_secrets,

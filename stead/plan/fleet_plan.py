@@ -15,9 +15,10 @@ from steadlib.errors import SteadError
 
 # A reader learns of a host before its secrets, and of those before the services that need them.
 SHOWN_AFTER_HOSTS: Final = (
-    *(plan_steps.StoreSecrets, plan_steps.GrantSecretAccess),
+    *(plan_steps.StoreSecrets, plan_steps.GrantSecretAccess, plan_steps.AwaitSecretReaders),
     *(plan_steps.DiscardCertificates, plan_steps.ShareCertificate),
-    *(plan_steps.SetCertificateAuthority, plan_steps.RestoreGroupFiles),
+    *(plan_steps.SetCertificateAuthority, plan_steps.StageCertificateAuthority),
+    plan_steps.RestoreGroupFiles,
 )
 
 

@@ -68,6 +68,7 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
         requests: What the request to publish says about each group.
         new_configs: The configurations that the ring does not have, by group and round.
         findings: The differences in the ring that the lines leave as they are.
+        edited: The groups that need a revision, whether or not they have a line.
         inherited_removals: What the changes that this one takes over have yet to remove.
     """
 
@@ -75,6 +76,7 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
     requests: dict[str, GroupRequest]
     new_configs: dict[str, str]
     findings: list[Finding]
+    edited: frozenset[str]
     inherited_removals: frozenset[str]
     notes: list[str]
 
@@ -116,6 +118,7 @@ def plan_groups(
             name: text for name, text in configs.items() if text != state.get_group(name).config
         },
         findings=_list_remaining_findings(state, edits, selection),
+        edited=_list_edited(state, edits, selection),
         inherited_removals=frozenset(
             name
             for change in state.fleet.open_changes
@@ -183,17 +186,27 @@ def _plan_retries(state: RingState, selection: Selection, *, retry: bool) -> Ite
             yield PlanLine("retry", subject, "it has failed")
 
 
+def _list_edited(
+    state: RingState, edits: Mapping[str, GroupEdit], selection: Selection
+) -> frozenset[str]:
+    names = {
+        name
+        for name, treatment in selection.treatments.items()
+        if treatment is Treatment.CHANGE or edits[name].is_edited
+    }
+    taken_over = (item for item in state.fleet.open_changes if item.id in selection.taken_over)
+    return frozenset(names.union(*(change.groups for change in taken_over)))
+
+
 def _list_remaining_findings(
     state: RingState, edits: Mapping[str, GroupEdit], selection: Selection
 ) -> list[Finding]:
     """Return the differences that the ring reports, except those that this apply resolves."""
     resolved = set(state.fleet.declaration.list_groups()) - edits.keys()  # The removed groups.
-    for name, treatment in selection.treatments.items():
-        if treatment is Treatment.CHANGE or edits[name].is_edited:
-            resolved.add(name)
+    resolved |= _list_edited(state, edits, selection)
     for change in state.fleet.open_changes:
         if change.id in selection.taken_over:
-            resolved.update(change.groups, change.removals)
+            resolved.update(change.removals)
     # In a finding about a group or a service, the field `host` has that name.
     return [finding for finding in state.fleet.findings if finding.host not in resolved]
 

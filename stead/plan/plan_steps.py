@@ -57,11 +57,20 @@ class ShareCertificate(Struct, frozen=True, kw_only=True):
 
 
 class SetCertificateAuthority(Struct, frozen=True, kw_only=True):
-    """Have a member store the account of a CA, once that has issued the certificates in use."""
+    """Have a member store the account of the first CA, which orders nothing without a domain."""
 
     lines: tuple[PlanLine]
     choice: ChooseAuthority
     member_id: str
+
+
+class StageCertificateAuthority(Struct, frozen=True, kw_only=True):
+    """Have a new CA issue the certificates in use, and store them for the hosts to switch to."""
+
+    lines: tuple[PlanLine]
+    choice: ChooseAuthority
+    member_id: str
+    version: int
 
 
 class RestoreGroupFiles(Struct, frozen=True, kw_only=True):
@@ -90,6 +99,13 @@ class CopyRingKeyToCloud(Struct, frozen=True, kw_only=True):
     lines: tuple[PlanLine, ...]
 
 
+class GrantSecretAccess(Struct, frozen=True, kw_only=True):
+    """Give the access to secrets that the hosts cannot give by themselves, as that of AWS roles."""
+
+    lines: tuple[PlanLine, ...]
+    secrets: SecretPlan
+
+
 # --- The revision
 
 
@@ -113,8 +129,8 @@ class PublishRevision(Struct, frozen=True, kw_only=True):
         return self.host_lines + self.service_lines
 
 
-class GrantSecretAccess(Struct, frozen=True, kw_only=True):
-    """Wait until the new hosts can read their secrets, and give AWS roles their access."""
+class AwaitSecretReaders(Struct, frozen=True, kw_only=True):
+    """Wait until the present readers have given the new hosts their secrets."""
 
     lines: tuple[PlanLine, ...]
     secrets: SecretPlan
@@ -186,8 +202,8 @@ class VisitFromOutside(Struct, frozen=True, kw_only=True):
     """Require that this machine reaches the fleet's domains and published ports."""
 
 
-SecretStep = StoreSecrets | GrantSecretAccess | RemoveSecretAccess
-CertificateStep = DiscardCertificates | ShareCertificate | SetCertificateAuthority
+SecretStep = StoreSecrets | GrantSecretAccess | AwaitSecretReaders | RemoveSecretAccess
+CertificateStep = DiscardCertificates | ShareCertificate | SetCertificateAuthority | StageCertificateAuthority
 LoginStep = ConnectPrivateNetwork | TrimPrivateNetwork | CopyRingKeyToCloud | ExpelHosts
 ShownStep = (
     TakeOverServices

@@ -27,6 +27,7 @@ from stead.plan.placement import HostSetup
 from stead.plan.plan_steps import PublishRevision, ShownStep, Step
 from stead.plan.postgresql_versions import plan_upgrades
 from stead.plan.restoration import plan_restorations
+from stead.plan.revision_causes import plan_other_causes
 from stead.plan.ring_checks import find_successors
 from stead.plan.ring_state import RingState
 from stead.plan.running_services import list_running
@@ -89,17 +90,20 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     publication = _plan_publication(inputs, secrets, groups, electors)
     grants, removals = list(_plan_grants(secrets)), list(_plan_access_removals(secrets))
     risks: list[PlanLine] = []
-    if any(step.lines for step in (*preparations, publication, *grants, *removals)):
+    waits = list(_plan_reader_waits(secrets))
+    if any(step.lines for step in (*preparations, *grants, publication, *waits, *removals)):
         risks += [*inputs.risks, *secrets.risks, *overlaps.risks]
         risks += plan_data_risks(fleet, new, state)
         risks += _plan_unchecked_settings(inputs, groups)
     else:
-        publication = replace(publication, declaration=_keep_derived_fields(new, state))
+        declaration = _keep_derived_fields(new, state)
+        lines = tuple(plan_other_causes(declaration, state, groups.edited))
+        publication = replace(publication, declaration=declaration, service_lines=lines)
     first_logins, last_logins = _plan_logins(inputs, publication.declaration)
     steps, later_steps = _order_steps(
         inputs,
         groups,
-        first_steps=(*preparations, *first_logins, publication, *grants),
+        first_steps=(*preparations, *first_logins, *grants, publication, *waits),
         last_steps=(*removals, *last_logins),
     )
     unchecked = _warn_about_unchecked_groups(inputs)
@@ -206,7 +210,8 @@ def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
     """Return the declaration for a plan without lines, which should publish no revision.
 
     Stead 0.4.0 declared no electors, readers or needs. The version of a secret that has left the
-    file is dropped once the hosts have deleted its value. Neither is a reason for a revision.
+    file is dropped once the hosts have deleted its value. So is a staged CA after the switch.
+    None of these is a reason for a revision.
     """
     old = state.fleet.declaration
     former_versions = {
@@ -218,6 +223,7 @@ def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
         reader_roles=new.reader_roles if old.reader_roles else {},
         needs=old.needs,
         choices=old.choices,
+        staged_authority=old.staged_authority,
         secret_versions=former_versions | new.secret_versions,
     )
 
@@ -230,8 +236,14 @@ def _plan_stored_secrets(secrets: SecretPlan) -> Iterator[ShownStep]:
 
 
 def _plan_grants(secrets: SecretPlan) -> Iterator[ShownStep]:
-    if lines := tuple(action.line for action in (*secrets.new_hosts, *secrets.follow_ups)):
+    additions = [action for action in secrets.new_hosts if action.needs_operator]
+    if lines := tuple(action.line for action in (*additions, *secrets.grants)):
         yield plan_steps.GrantSecretAccess(lines=lines, secrets=secrets)
+
+
+def _plan_reader_waits(secrets: SecretPlan) -> Iterator[ShownStep]:
+    if lines := tuple(action.line for action in secrets.new_hosts):
+        yield plan_steps.AwaitSecretReaders(lines=lines, secrets=secrets)
 
 
 def _plan_access_removals(secrets: SecretPlan) -> Iterator[ShownStep]:

@@ -60,11 +60,8 @@ def load_trusted_account(host: HostPort, group: str) -> TrustedAccount | None:
         return None
     fields = _parse_fields(sealed.unseal(secret, group, ACCOUNT_SECRET, own_key))
     known_digests = _read_known_digests(host, group)
-    account_digests = _get_previous_digests(fields)
-    seed = fields.get(SEED_FIELD)
-    if isinstance(seed, str):
-        account_digests.insert(0, _digest(seed))
-    if known_digests and known_digests[0] not in account_digests:
+    account_digests = _list_digests(fields)
+    if not is_successor(host, group, fields):
         raise DeniedError(
             f"CA account of {group}",
             "was replaced by a host that could not read the previous account, so this host will "
@@ -85,6 +82,12 @@ def load_trusted_account(host: HostPort, group: str) -> TrustedAccount | None:
     return TrustedAccount(
         fields=select_order_fields(fields), proof_fields=proof_fields, readers=secret.readers
     )
+
+
+def is_successor(host: HostPort, group: str, fields: Mapping[str, object]) -> bool:
+    """Return whether an account is the one that this host has accepted, or refers to it."""
+    known_digests = _read_known_digests(host, group)
+    return not known_digests or known_digests[0] in _list_digests(fields)
 
 
 def select_order_fields(fields: Mapping[str, object]) -> dict[str, object]:
@@ -144,6 +147,13 @@ def _parse_fields(text: str) -> Mapping[str, object]:
     except ValueError:
         return {}
     return document if isinstance(document, dict) else {}
+
+
+def _list_digests(fields: Mapping[str, object]) -> list[str]:
+    """Return the digests of an account's own seed and of the earlier ones, newest first."""
+    seed = fields.get(SEED_FIELD)
+    own_digests = [_digest(seed)] if isinstance(seed, str) else []
+    return own_digests + _get_previous_digests(fields)
 
 
 def _get_previous_digests(fields: Mapping[str, object]) -> list[str]:

@@ -68,6 +68,12 @@ class SetAuthority(SealedRequest[AuthorityChanged], tag="certificate authority")
     renew: list[str] = []  # The names of the certificates to renew with this CA.
 
 
+class StageAuthority(SetAuthority, tag="certificate stage", kw_only=True):
+    """A request to store a CA and its certificates under a version, without switching to it."""
+
+    version: int
+
+
 class RemoveAuthority(GroupRequest[AuthorityChanged], tag="certificate authority"):
     """A request to remove the CA.
 

@@ -40,6 +40,7 @@ from supervisor.fleet.core.outcome import Finding, Kind
 from supervisor.fleet.core.starts import Start, judge_start
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.replacements import is_data_returning
+from supervisor.fleet.secrets.authority import examine_switch
 from supervisor.fleet.service_observer import is_about_to_change
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.lock.scopes import FLEET_KEY
@@ -113,7 +114,7 @@ def _list_stuck_services(view: FleetView) -> set[str]:
 
 def list_group_findings(view: FleetView) -> list[Finding]:
     """Return the findings that are not about a single host."""
-    findings: list[Finding] = []
+    findings = list(examine_switch(view))
     for change in view.changes:
         findings += _examine_change(view, change)
     for group in view.declaration.list_groups():
@@ -167,6 +168,8 @@ def _describe_failed_step(progress: StepProgress, culprit: str) -> str:
     # A step `is_ahead` if an unfinished earlier change had already changed the group.
     has_begun = progress.state is not StepState.WAITING or progress.step.is_ahead
     outcome_text = "was rolled back" if has_begun else "was not changed"
+    if progress.state is StepState.STAYS:
+        outcome_text = "has stopped halfway"
     return f"{outcome_text}, because {culprit or 'another group'} has failed"
 
 

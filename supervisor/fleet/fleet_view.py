@@ -215,7 +215,7 @@ class FleetView:
         progress = ChangeProgress(change, steps, change.list_renames(self.declaration))
         if progress.is_done:  # The rest costs a pass over the hosts, and no longer matters.
             return progress
-        return replace(progress, steps=tuple(map(self._add_group_facts, steps)))
+        return replace(progress, steps=tuple(map(self._add_group_facts, steps))).hold_servers()
 
     def _read_state(self, step: GroupStep) -> StepProgress:
         """Read a step's state from its group's mark. Without its mark, a step has not begun."""
@@ -270,6 +270,14 @@ class FleetView:
         """Return the services that no host may unload yet."""
         incomplete = (progress.change for progress in self.changes if not progress.is_complete)
         return {name for change in incomplete for name in change.retained_services}
+
+    def list_changes_retaining_authority(self) -> list[ChangeProgress]:
+        """Return the changes that must complete before the hosts switch to a staged CA."""
+        return [
+            progress
+            for progress in self.changes
+            if progress.change.retains_authority and not progress.is_complete
+        ]
 
     @cached_property
     def replacements(self) -> list[Replacement]:

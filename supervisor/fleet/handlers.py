@@ -47,6 +47,7 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         findings=drift.list_group_findings(view),
         open_changes=view.list_open_changes(),
         data=host.parts[DataKeeper].list_statuses(),
+        has_outdated_permits=publisher.has_outdated_permits(view),
     )
 
 

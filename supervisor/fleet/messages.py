@@ -43,7 +43,7 @@ APPLY_AGAIN: Final = "update your copy of the fleet file, and apply it again"
 
 
 def build_unversioned_error(host: str) -> ConflictError:
-    cause = "runs a version of Stead that cannot give a secret a new value; nothing was changed"
+    cause = "runs a version of Stead that cannot change a secret or the CA; nothing was changed"
     return ConflictError(host, cause, next="upgrade Stead on all hosts first")
 
 
@@ -59,6 +59,7 @@ class FleetState(Struct, kw_only=True):
     findings: list[Finding] = []  # How groups and changes differ from the declaration.
     open_changes: list[OpenChange] = []
     data: list[DataStatus] = []
+    has_outdated_permits: bool = False  # Even an unchanged file then gets a new revision.
 
 
 class GetFleet(Request[FleetState], tag="fleet state"):

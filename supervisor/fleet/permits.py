@@ -83,11 +83,18 @@ def sign(
     """
     if (signer := host.ring.prover.find_signer(FLEET_KEY)) is None:
         raise host.ring.prover.build_denial(FLEET_KEY)
+    if are_current(host, declaration, before, former_groups):
+        return before.permits
+    return tuple(map(signer.approve, _iter_intents(host, declaration, former_groups)))
+
+
+def are_current(
+    host: Host, declaration: Declaration, before: Content, former_groups: Mapping[str, str]
+) -> bool:
+    """Return whether the earlier permits fit a declaration, and are still valid."""
     intents = list(_iter_intents(host, declaration, former_groups))
     valid = filter(host.ring.lock.trust.is_approved, before.permits)
-    if intents == [permit.intent for permit in valid]:
-        return before.permits
-    return tuple(map(signer.approve, intents))
+    return intents == [permit.intent for permit in valid]
 
 
 async def record(host: Host, declaration: Declaration, before: Declaration) -> None:

@@ -30,7 +30,7 @@ from supervisor.fleet.core.change_building import (
     build_changes,
     find_removals,
 )
-from supervisor.fleet.core.declaration import ConfigScope, Declaration, parse_spec
+from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.document import (
     HISTORY_KEPT,
     UNVERSIONED_FORMAT,
@@ -88,7 +88,7 @@ class Publication:
         # A document of Stead 0.4.0 stays until the file or its defaults change.
         if view.document.format < UNVERSIONED_FORMAT:
             return has_same_first_fields(declaration, view.declaration)
-        return _select_file_fields(declaration) == _select_file_fields(view.declaration)
+        return not declaration.list_differences(view.declaration)
 
     async def build_content(self, revision: int, releases: Mapping[str, str | None]) -> Content:
         """Store the versions that the steps roll out, and return the revision's content."""
@@ -115,6 +115,7 @@ class Publication:
                 release=releases[name],
                 # A step without hosts gets a change of its own, because it may begin much later.
                 has_hosts=preparation.enters_group or next_view.has_hosts(name),
+                servers=self._list_servers(name, rounds),
             )
             for name, preparation in preparations.items()
         ]
@@ -132,6 +133,12 @@ class Publication:
                 if wanted.spec is not None
             },
         )
+
+    def _list_servers(self, name: str, rounds: Mapping[str, Sequence[ConfigId]]) -> tuple[str, ...]:
+        """Return the groups that accept a second password for a group during this change."""
+        request = (self._request.groups or {}).get(name)
+        servers = request.after if request is not None else ()
+        return tuple(server for server in servers if len(rounds.get(server, ())) > 1)
 
     def _find_kept_config(self, name: str) -> ConfigId:
         """Return the version to declare for a group that gets no new step.
@@ -181,6 +188,7 @@ class Publication:
             drafts=drafts,
             removals=removals,
             continuing=[item.change for item in earlier if item.change.id not in taken_over],
+            has_staged_authority=content.declaration.staged_authority is not None,
             binds=self._list_binds(),
         )
 
@@ -267,14 +275,3 @@ class Publication:
         services = {*self._request.declaration.services}
         services.update(*(change.retained_services for change in changes))
         return {name: specs[name] for name in sorted(specs) if name.partition(".")[0] in services}
-
-
-def _select_file_fields(declaration: Declaration) -> Declaration:
-    """Return a declaration without what the publisher adds, and without empty scopes."""
-    scopes = declaration.config_scopes
-    return replace(
-        declaration,
-        config_scopes={name: scope for name, scope in scopes.items() if scope != ConfigScope()},
-        config_versions={},
-        config_hashes={},
-    )

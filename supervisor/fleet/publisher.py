@@ -124,8 +124,8 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
 
 
 def require_versioned_secrets(view: FleetView, declaration: Declaration) -> None:
-    """Refuse the first version of a secret while a member cannot read the format that has it."""
-    if view.document.format == FORMAT or not declaration.secret_versions:
+    """Refuse the first version of a secret or a CA while a member cannot read its format."""
+    if view.document.format == FORMAT or not declaration.has_versions:
         return
     for member in view.hosts:
         report = read_report(view.host.records, bytes.fromhex(member.member_id))
@@ -172,12 +172,25 @@ async def publish(view: FleetView, request: PublishFleet) -> int:
 
 def sign_permits(view: FleetView, declaration: Declaration) -> tuple[Approval, ...]:
     """Sign the permits. If a service changes its group, a new host first joins the former one."""
+    former_groups = _list_former_groups(view, declaration)
+    return permits.sign(view.host, declaration, view.content, former_groups)
+
+
+def has_outdated_permits(view: FleetView) -> bool:
+    """Return whether the declared file would get other permits if it were published again."""
+    if not view.host.records.is_locked:
+        return bool(view.content.permits)
+    former_groups = _list_former_groups(view, view.declaration)
+    return not permits.are_current(view.host, view.declaration, view.content, former_groups)
+
+
+def _list_former_groups(view: FleetView, declaration: Declaration) -> dict[str, str]:
     former_groups = {}
     for name, service in declaration.services.items():
         group, good = service.parse().service_group, view.states.find_good_service(name)
         if good is not None and good.group != group:
             former_groups[str(group)] = str(good.group)
-    return permits.sign(view.host, declaration, view.content, former_groups)
+    return former_groups
 
 
 async def begin_steps_without_hosts(host: Host) -> None:

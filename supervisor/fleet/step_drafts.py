@@ -62,6 +62,7 @@ def _build_later_steps(first: GroupStep, configs: Sequence[ConfigId]) -> tuple[G
             config=config,
             base_config=base_config,
             base_release=release if release and Ident.parse(release).is_full else None,
+            servers=first.servers,
             newest_version=first.newest_version,
         )
         for number, (base_config, config) in enumerate(pairwise((first.config, *configs)), 2)
@@ -160,7 +161,7 @@ class StepPreparation:
     # --- The step
 
     def build_draft(
-        self, step_id: str, configs: Sequence[ConfigId], release: str | None, *, has_hosts: bool
+        self, step_id: str, configs: Sequence[ConfigId], release: str | None, *, has_hosts: bool, servers: tuple[str, ...],
     ) -> StepDraft:
         """Build the steps. `release` is the one against which the configuration was validated."""
         config, *later_configs = configs if has_hosts else configs[-1:]
@@ -180,6 +181,7 @@ class StepPreparation:
             is_addition=is_addition,
             enters_group=self.enters_group or (self._inherits_base() and self._entered_group()),
             is_hurried=self._wanted.is_hurried and keeps_release and self._keeps_spec(),
+            servers=servers if has_hosts else (),
             newest_version=self._host.group_configs.current_version(self._group),
             may_return=not is_addition and self._is_working(),
         )

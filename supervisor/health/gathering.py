@@ -15,6 +15,7 @@ from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.secrets.leftovers import list_leftovers
 from supervisor.fleet.secrets.rules import list_hosts_with_roles
 from supervisor.health.core.evidence import (
     CheckReport,
@@ -51,7 +52,7 @@ def gather_evidence(
         census=host.census,
         now=clock.wall(),
         symptoms=symptoms,
-        group_findings=[*drift.list_group_findings(view), *electors.list_differences(view)],
+        group_findings=[*drift.list_group_findings(view), *electors.list_differences(view), *list_leftovers(view)],
         # A host with Stead 0.5.0 names no revision.
         reports={
             key: item for key, item in reports.items() if item.revision_id in (b"", view.content.id)

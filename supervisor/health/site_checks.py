@@ -20,11 +20,13 @@ from supervisor.certificates.core.documents import (
     list_requests,
     read_authority,
 )
+from supervisor.certificates.core.schedule import Stage
 from supervisor.certificates.messages import CertificateRow
 from supervisor.certificates.status import build_certificate_rows, get_request
-from supervisor.certificates.validity import describe_certificate_problem, find_certificate
+from supervisor.certificates.validity import describe_certificate_problem, find_certificate, has_failed_order
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.fleet.core.outcome import Finding, Kind
+from supervisor.fleet.secrets.authority import is_switch_pending
 from supervisor.health.service_checks import is_up, report
 from supervisor.health.successes import Successes
 from supervisor.model import reverse_proxy
@@ -105,7 +107,7 @@ class SiteChecks:
         if not is_declared or self._declaration.certificates == "none":
             return []
         if certificate is not None:
-            return self._check_authority()
+            return self._check_authority(certificate)
         request = self._certificates.get(site.domain)
         if not (problem := describe_certificate_problem(site.domain, request)):
             return []
@@ -117,9 +119,11 @@ class SiteChecks:
         request = get_request(self._host, certificate.group, certificate.name)
         return request.expires_at <= clock.wall()
 
-    def _check_authority(self) -> list[Finding]:
-        """Report that the next certificate would not be ordered as the file says."""
+    def _check_authority(self, certificate: CertificateRow) -> list[Finding]:
+        """Report that a certificate is not, or would not be, ordered as the file says."""
         assert self._proxy is not None
+        if is_switch_pending(self._host, self._declaration):
+            return []  # The fleet's own findings say why.
         declared, group = self._declaration.certificates, str(self._proxy.spec.service_group)
         authority = read_authority(self._host.records.get(authority_key(group)))
         directory = authority.directory if authority is not None else "none"
@@ -130,6 +134,11 @@ class SiteChecks:
         if directory != INTERNAL_CA and self._declaration.trust_hash not in ("", trust_hash):
             text = "the hosts do not verify the certificate authority with certificates-trust"
             return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+        is_from_other_authority = certificate.authority not in (None, directory)
+        if authority is not None and is_from_other_authority and certificate.stage != Stage.DONE:
+            kind = Kind.BLOCKED if has_failed_order(certificate) else Kind.PENDING
+            text = f"the certificate for {certificate.name} is still that of the former CA"
+            return [Finding(kind, f"{text}: {certificate.state}", "", certificate.next_step)]
         return []
 
     async def _visit(

@@ -4,7 +4,7 @@
 - Readers and other hosts are given by their IDs. Only a present reader can add another.
 - AWS instances are not listed in the file. They get access through a *role key*, which all
   instances of a role share, or through *reader rules*, which admit an IAM role.
-- A *follow-up* runs right after the declaration is published, and a *removal* once the hosts have
+- A *grant* runs just before the declaration is published, and a *removal* once the hosts have
   converged.
 """
 
@@ -48,7 +48,7 @@ class Destination(Struct, frozen=True, kw_only=True):
 class StoreValue(Action, frozen=True, kw_only=True):
     value: NewValue | CopiedValue
     destinations: tuple[Destination, ...]
-    takes_effect: bool = False  # Only a permit secret does, which therefore awaits the publication.
+    takes_effect: bool = False  # Only a permit secret does, which is therefore a grant.
 
 
 class AddHosts(Action, frozen=True, kw_only=True):
@@ -58,6 +58,14 @@ class AddHosts(Action, frozen=True, kw_only=True):
     member_ids: tuple[str, ...]
     keys_by_reader: dict[str, tuple[str, ...]]  # The keys that each present reader passes on.
     excluded: tuple[str, ...]  # The hosts among `member_ids` that were removed earlier.
+    # In a locked ring, only an operator can undo their removal.
+    needs_signature: bool = False
+    # Whether the command adds the hosts before the revision, because that cannot be done later.
+    is_immediate: bool = False
+
+    @property
+    def needs_operator(self) -> bool:
+        return self.needs_signature or self.is_immediate
 
 
 class AddRoleKeys(Action, frozen=True, kw_only=True):
@@ -102,8 +110,8 @@ class StopAlerts(Action, frozen=True, kw_only=True):
     keys: tuple[str, ...]
 
 
-FollowUp = StoreValue | AddRoleKeys | AllowInstances | WriteRules
-Removal = RemoveHosts | RemoveInstances | DeleteRules | StopAlerts
+Grant = StoreValue | AddRoleKeys | AllowInstances | WriteRules
+Removal = RemoveHosts | RemoveInstances | WriteRules | DeleteRules | StopAlerts
 
 
 class Planned[Kind_co: Action](Struct, frozen=True, kw_only=True):

@@ -12,7 +12,6 @@ rules*, which name its IAM role.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,11 +25,9 @@ from stead.plan.ring_state import RingState
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.planning_messages import GroupFacts, SecretFacts
+from supervisor.fleet.secrets.rules import RULE_START, RULES_HEADER
 from supervisor.model.secrets.versions import split_name
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
-
-RULES_HEADER: Final = "# Written by stead apply from the fleet file.\n"
-RULE_START: Final = "[[host]]\n"
 
 
 class Inputs(Struct, frozen=True, kw_only=True):

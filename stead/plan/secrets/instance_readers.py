@@ -17,9 +17,10 @@ from stead.files.fleet_file import SecretEntry, SecretKey
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
 from stead.plan.secrets.actions import AllowInstances, Planned, RemoveInstances
-from stead.plan.secrets.inputs import RULES_HEADER, GroupAccess, Inputs
+from stead.plan.secrets.inputs import GroupAccess, Inputs
 from steadlib.errors import DeniedError, UnavailableError
 from steadlib.listing import summarize_names
+from supervisor.fleet.secrets.rules import RULES_HEADER
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 

@@ -128,12 +128,21 @@ def _plan_hosts(
     for reader, keys in keys_by_reader.items():
         obstacles += _require_socket(inputs, subject, reader, secrets[keys[0]])
     obstacles += check_identities(inputs, subject, added)
+    is_locked = inputs.state.facts.is_locked
+    # A reader passes a certificate on only with a permit, which it may lose with the revision.
+    loses_permit = is_locked and any(
+        reader not in access.hosts | access.instances and any(map(is_certificate_secret, keys))
+        for reader, keys in keys_by_reader.items()
+    )
     action = AddHosts(
         line=PlanLine("add", subject, "they have the role", inputs.state.name_members(added)),
         group=access.group,
         member_ids=tuple(sorted(added)),
         keys_by_reader={reader: tuple(keys) for reader, keys in keys_by_reader.items()},
         excluded=tuple(sorted(added.intersection(access.facts.excluded))),
+        needs_signature=is_locked and not added.isdisjoint(access.facts.excluded),
+        # The rules for AWS instances are written before the revision, and only by a reader.
+        is_immediate=loses_permit or access.keeper in added,
     )
     return Planned(actions=(action,), obstacles=tuple(obstacles))
 

@@ -8,7 +8,8 @@ A secret is stored under *keys* of the groups' configurations, such as `db.defau
 1. Before the publication, the command stores all new values, under names that nothing uses yet. If
    the file gives `web2` a secret that `web1` reads, it also leaves a *consent* on `web1`: the
    permission to add `web2`. The file alone must not add readers, because any token can publish one.
-2. After the publication, `web1` adds `web2`, and the command gives AWS roles their access.
+   Last, it grants the access that no host can, as that of AWS roles.
+2. After the publication, `web1` adds `web2`.
 3. Once the hosts have converged, access is removed. Hosts do that by themselves where they can.
 
 Each action follows from the ring's state, so a repeated command resumes an interrupted one.
@@ -27,7 +28,7 @@ from stead.plan.secrets.actions import (
     Action,
     AddHosts,
     DeleteRules,
-    FollowUp,
+    Grant,
     NewValue,
     Planned,
     Removal,
@@ -52,7 +53,7 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
     inputs: Inputs
     unused_values: tuple[StoreValue, ...]  # Phase 1.
     new_hosts: tuple[AddHosts, ...]  # The consents in phase 1, and the wait for them in phase 2.
-    follow_ups: tuple[FollowUp, ...]  # Phase 2: the access of AWS roles.
+    grants: tuple[Grant, ...]  # The end of phase 1: the access of AWS roles.
     removals: tuple[Removal, ...]  # Phase 3.
     returns: tuple[PlanLine, ...]  # The secrets that the revision takes back to an earlier value.
     obstacles: tuple[SteadError, ...]  # The reasons why the file cannot be applied.
@@ -62,7 +63,7 @@ class SecretPlan(Struct, frozen=True, kw_only=True):
 
     def list_new_values(self) -> list[NewValue]:
         """Return the values that the command must obtain, one for each secret."""
-        actions = (*self.unused_values, *self.follow_ups)
+        actions = (*self.unused_values, *self.grants)
         values = (item.value for item in actions if isinstance(item, StoreValue))
         return list({value.name: value for value in values if isinstance(value, NewValue)}.values())
 
@@ -100,7 +101,7 @@ def plan_secrets(inputs: Inputs) -> SecretPlan:
             if not action.takes_effect
         ),
         new_hosts=tuple(action for action in readers.actions if isinstance(action, AddHosts)),
-        follow_ups=(
+        grants=(
             *(action for action in readers.actions if not isinstance(action, AddHosts)),
             *(action for action in values.actions if action.takes_effect),
             *aws_access.actions,
@@ -142,8 +143,8 @@ def _list_closing_groups(inputs: Inputs, actions: Iterable[Action]) -> set[str]:
 
 def _plan_aws_access(
     inputs: Inputs, access: GroupAccess, *, has_new_values: bool
-) -> Planned[FollowUp]:
-    parts: list[Planned[FollowUp]] = [
+) -> Planned[Grant]:
+    parts: list[Planned[Grant]] = [
         # A returning instance was removed as a reader, and its role has access again.
         instance_readers.plan_returning_instances(inputs, access),
         reader_rules.plan_rules(inputs, access, has_new_values=has_new_values),
@@ -159,6 +160,7 @@ def plan_removals(
     parts: list[Planned[Removal]] = [reader_rules.plan_obsolete_rules(inputs, access)]
     for group, group_access in access.items():
         keys = replaced.get(group, frozenset())
+        parts.append(reader_rules.plan_former_rules(inputs, group_access))
         parts.append(former_readers.plan_former_readers(inputs, group_access, keys))
         parts.append(instance_readers.plan_former_instances(inputs, group_access))
     parts.append(_plan_end_of_alerts(inputs))
@@ -173,7 +175,7 @@ def _explain_removals(
     # Hosts cannot remove readers in a locked ring, which requires an operator's signature, or for
     # AWS roles, whose rules and keys are not in the declaration.
     def is_left_to_command(action: Removal) -> bool:
-        if inputs.state.facts.is_locked or isinstance(action, RemoveInstances | DeleteRules):
+        if inputs.state.facts.is_locked or isinstance(action, RemoveInstances | WriteRules | DeleteRules):
             return True
         return isinstance(action, RemoveHosts) and bool(access[action.group].aws_roles)
 

@@ -21,10 +21,11 @@ from collections.abc import Mapping
 
 from stead.plan.lines import PlanLine
 from stead.plan.secrets.actions import DeleteRules, Planned, WriteRules, combine
-from stead.plan.secrets.inputs import RULE_START, RULES_HEADER, GroupAccess, Inputs
+from stead.plan.secrets.inputs import GroupAccess, Inputs
 from steadlib.errors import DeniedError, FormatError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import GroupFacts
+from supervisor.fleet.secrets.rules import RULE_START, RULES_HEADER
 
 
 def require_matching_roles(inputs: Inputs) -> None:
@@ -44,9 +45,40 @@ def require_matching_roles(inputs: Inputs) -> None:
 
 
 def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> Planned[WriteRules]:
-    """Plan one group's rules. `has_new_values` tells whether its keeper is given a new value."""
+    """Plan one group's rules. `has_new_values` tells whether its keeper is given a new value.
+
+    The rules that the file has dropped stay for now, because a failed change needs them again.
+    """
+    text, stored = access.rules, access.facts.rules
+    if _has_former_rules(access):
+        added = (rule for rule in _split_rules(text) if rule not in _split_rules(stored))
+        text = stored + "".join(RULE_START + rule for rule in added)
+    if _are_current(inputs, access, text, has_new_values=has_new_values):
+        return Planned()
+    is_addition = not stored or _has_former_rules(access)
+    return _plan_write(inputs, access, text, "add" if is_addition else "change")
+
+
+def plan_former_rules(inputs: Inputs, access: GroupAccess) -> Planned[WriteRules]:
+    """Plan to drop the rules of the roles that have lost a group, if others remain."""
+    if not _has_former_rules(access):
+        return Planned()
+    return _plan_write(inputs, access, access.rules, "change")
+
+
+def _split_rules(text: str) -> list[str]:
+    return text.split(RULE_START)[1:]
+
+
+def _has_former_rules(access: GroupAccess) -> bool:
+    stored = access.facts.rules
+    is_kept = set(_split_rules(stored)).issubset(_split_rules(access.rules))
+    return stored.startswith(RULES_HEADER) and not is_kept
+
+
+def _plan_write(inputs: Inputs, access: GroupAccess, text: str, verb: str) -> Planned[WriteRules]:
     state, keeper = inputs.state, access.keeper
-    if keeper is None or _are_current(inputs, access, has_new_values=has_new_values):
+    if keeper is None:
         return Planned()
     subject = f"reader rules of {access.group}"
     common_readers = _list_common_readers(access)
@@ -61,12 +93,12 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     reason = "admit " + ", ".join(f"{role.iam_role} of {role.account}" for role in access.aws_roles)
     if not is_reader:
         reason += "; this host gets access too, and passes it on"
-    new_rules = access.rules.split(RULE_START)
+    new_rules = text.split(RULE_START)
     drops_rule = any(
         rule and rule not in new_rules for rule in access.facts.rules.split(RULE_START)
     )
     line = PlanLine(
-        "change" if access.facts.rules else "add",
+        verb,
         subject,
         reason,
         state.name_members([keeper]),
@@ -78,7 +110,7 @@ def plan_rules(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> 
     action = WriteRules(
         line=line,
         group=access.group,
-        text=access.rules,
+        text=text,
         author=keeper,
         permit_readers=access.hosts if shares_permit else frozenset(),
     )
@@ -92,10 +124,10 @@ def _list_common_readers(access: GroupAccess) -> set[str] | None:
     return set.intersection(*readers) if readers else None
 
 
-def _are_current(inputs: Inputs, access: GroupAccess, *, has_new_values: bool) -> bool:
+def _are_current(inputs: Inputs, access: GroupAccess, text: str, *, has_new_values: bool) -> bool:
     """Return whether the stored rules have the wanted text, and an author that makes them work."""
     author = access.facts.rules_author
-    if access.facts.rules != access.rules:
+    if access.facts.rules != text:
         return False
     # A new value goes to the keeper, and the rules of another author would not cover it.
     if has_new_values and author != access.keeper:

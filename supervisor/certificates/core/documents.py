@@ -23,6 +23,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from hashlib import blake2b
 from typing import Any, Final, Protocol
 
 from msgspec import Struct, field
@@ -123,8 +124,16 @@ class Authority:
     trust_anchor: str = ""
     by: str = ""
 
+    @property
+    def id(self) -> str:
+        return identify_authority(self.directory, self.trust_anchor)
+
     def body(self) -> bytes:
         return encode({**shallow_dict(self), "by": one_line(self.by, GROUP_AUTHOR_MAX)})
+
+
+def identify_authority(directory: str, trust_anchor: str) -> str:
+    return blake2b(encode([directory, trust_anchor]), digest_size=8).hexdigest()
 
 
 def read_authority(record: Record | None) -> Authority | None:
@@ -341,6 +350,20 @@ class StoredCertificate(Struct, frozen=True, kw_only=True):
 def secret_name(name: str) -> str:
     """Return the name of the secret that holds a domain's certificate."""
     return f"{CERTIFICATE_PREFIX}{encode_file_name(name)}"
+
+
+def name_staged_secret(version: int, part: int = 0) -> str:
+    """Return the name of a part of a staged CA (see staging.py).
+
+    The prefix lets the group's hosts delete it in a locked ring, and no domain has an underscore.
+    """
+    return f"{CERTIFICATE_PREFIX}staged_{version}_{part}"
+
+
+def find_staged_version(secret: str) -> int:
+    """Return the version of the staged CA to which a secret belongs, or 0."""
+    match = re.fullmatch(rf"{re.escape(CERTIFICATE_PREFIX)}staged_(\d+)_\d+", secret, re.ASCII)
+    return int(match[1]) if match else 0
 
 
 def iter_certificate_names(secrets: Iterable[str]) -> Iterator[str]:

@@ -26,7 +26,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.text import coerce_timestamp
-from supervisor.certificates import account
+from supervisor.certificates import account, staging
 from supervisor.certificates.core import documents, schedule
 from supervisor.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA, Authority
 from supervisor.certificates.core.schedule import CertificateRequest, DomainState, Stage
@@ -46,9 +46,10 @@ from supervisor.certificates.messages import (
     SealedRequest,
     SetAuthority,
     SetDnsProvider,
+    StageAuthority,
     UploadCertificate,
 )
-from supervisor.certificates.replacement import Replacement
+from supervisor.certificates.replacement import Replacement, commit, obtain_replacement, request_renewals
 from supervisor.certificates.status import (
     build_certificate_rows,
     describe_next_attempt,
@@ -184,41 +185,19 @@ async def set_authority(
     host: Host, request: SetAuthority, say: ProgressCallback
 ) -> AuthorityChanged:
     group = str(resolve_config_group(host, request.group))
-    author = format_author(host, request)
-    authority = Authority(
-        directory=request.directory, email=request.email, trust_anchor=request.trust, by=author
-    )
-    if not documents.is_ca_directory(authority.directory):
-        raise UsageError(
-            f"certificate authority {authority.directory}",
-            "is not an https:// URL",
-            next="specify the URL of the CA's ACME directory",
-        )
     previous = documents.read_authority(host.records.get(documents.authority_key(group)))
-    if previous is not None and previous.directory == authority.directory == INTERNAL_CA:
-        raise ConflictError(
-            f"certificate authority of {group}",
-            "is already the internal CA",
-            next=f"stead certificate root {group}",
-        )
+    authority = parse_authority(host, group, request)
     if request.key == ACCOUNT_SECRET:
-        # The request carries the account key, encrypted for specific hosts (its *readers*). Only
-        # a local command may add readers.
-        if request.is_remote and account.adds_readers(host, group, sealed.parse(request.body)):
-            raise config_secret.build_remote_readers_error(host, group)
-        request = structs.replace(
-            request,
-            body=account.link_to_previous_account(
-                host, group, sealed.parse(request.body)
-            ).encode_body(),
-        )
+        request = link_account(host, group, request, may_add_readers=not request.is_remote)
     if request.renew:  # These certificates must be issued by the new CA before it takes over.
-        await replace_authority(host, group, authority, request, say)
+        replacement = await order_replacement(host, group, authority, request, say)
+        # A cancelled command must not commit only a part.
+        await asyncio.shield(replace_authority(host, group, replacement, request))
     else:
         await store_secret(host, request)
         await put_document(host, documents.authority_key(group), authority.body())
     host.journal.write(
-        "certificate", group, f"certificate authority set to {authority.directory}", by=author
+        "certificate", group, f"certificate authority set to {authority.directory}", by=authority.by
     )
     is_different_ca = previous is not None and previous.directory != authority.directory
     return AuthorityChanged(
@@ -228,24 +207,84 @@ async def set_authority(
     )
 
 
-async def replace_authority(
+@handler()
+async def stage_authority(
+    host: Host, request: StageAuthority, say: ProgressCallback
+) -> AuthorityChanged:
+    group = str(resolve_config_group(host, request.group))
+    authority = parse_authority(host, group, request)
+    may_add_readers = host.records.is_locked or not request.is_remote
+    linked = link_account(host, group, request, may_add_readers=may_add_readers)
+    replacement = await order_replacement(host, group, authority, linked, say)
+    await staging.stage(host, group, request.version, replacement)
+    host.journal.write(
+        "certificate", group, f"certificate authority {authority.directory} staged", by=authority.by
+    )
+    return AuthorityChanged(group=group, directory=authority.directory)
+
+
+def parse_authority(host: Host, group: str, request: SetAuthority) -> Authority:
+    """Return the CA of a request, or raise an error if the group cannot switch to it."""
+    if not documents.is_ca_directory(request.directory):
+        raise UsageError(
+            f"certificate authority {request.directory}",
+            "is not an https:// URL",
+            next="specify the URL of the CA's ACME directory",
+        )
+    previous = documents.read_authority(host.records.get(documents.authority_key(group)))
+    if previous is not None and previous.directory == request.directory == INTERNAL_CA:
+        raise ConflictError(
+            f"certificate authority of {group}",
+            "is already the internal CA",
+            next=f"stead certificate root {group}",
+        )
+    author = format_author(host, request)
+    return Authority(
+        directory=request.directory, email=request.email, trust_anchor=request.trust, by=author
+    )
+
+
+def link_account(
+    host: Host, group: str, request: SetAuthority, *, may_add_readers: bool
+) -> SetAuthority:
+    """Return the request with an account that refers to the present one.
+
+    The request carries the account key, encrypted for specific hosts (its *readers*).
+    """
+    secret = sealed.parse(request.body)
+    if not may_add_readers and account.adds_readers(host, group, secret):
+        raise config_secret.build_remote_readers_error(host, group)
+    linked = account.link_to_previous_account(host, group, secret)
+    return structs.replace(request, body=linked.encode_body())
+
+
+async def order_replacement(
     host: Host, group: str, authority: Authority, request: SetAuthority, say: ProgressCallback
-) -> None:
-    """Switch to a new CA only if it issues a certificate for every name in `renew`."""
+) -> Replacement:
+    """Have a new CA issue a certificate for every name in `renew`."""
     names = list(dict.fromkeys(map(documents.normalize_domain_name, request.renew)))
     for name in names:
         if (error := find_secret_conflict(host, group, name)) is not None:
             raise error
     authority_before = host.records.get(documents.authority_key(group))
-    replacement = Replacement(host, group, authority, sealed.parse(request.body))
-    await replacement.obtain_certificates(names, say)
+    secret = sealed.parse(request.body)
+    replacement = await obtain_replacement(host, group, authority, secret, names, say)
     if host.records.get(documents.authority_key(group)) != authority_before:
         raise ConflictError(
             f"certificate authority of {group}",
             "was modified concurrently by another command",
             next=f"stead certificate list {group}",
         )
-    await asyncio.shield(replacement.commit())  # A cancelled command must not commit only a part.
+    return replacement
+
+
+async def replace_authority(
+    host: Host, group: str, replacement: Replacement, request: SetAuthority
+) -> None:
+    await config_secret.undo_removals(host, group, replacement.readers)
+    await commit(host, group, replacement)
+    names = set(map(documents.normalize_domain_name, request.renew))
+    await request_renewals(host, group, sorted(names - replacement.certificates.keys()))
 
 
 def suggest_renewal(host: Host, group: str, directory: str) -> str:

@@ -12,6 +12,7 @@ state in the group's rollout document, so a change needs no controller.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
   returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
 - The step of a group that was not working is not cancelled, and never returns either.
+- A server keeps its second password, and so does not return, while a client keeps using that.
 - Whatever the edit removes is retained until all steps are done.
 - A change can have later *rounds*, as when a server drops a password that its clients have left.
   Each round is a change of its own, which begins once the previous one is done.
@@ -28,6 +29,7 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite, is_same_package
@@ -48,6 +50,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         may_return: Whether the base is known to work.
         is_ahead: Whether an unfinished earlier change had already taken the group from its base.
         is_hurried: Whether each member has only a short trial, because the others are failing.
+        servers: The groups whose steps in this round let the group's new login work.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.
         approval: In a locked ring, the operator's signature for the step's rollouts.
@@ -65,6 +68,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
     may_return: bool = True
     is_ahead: bool = False
     is_hurried: bool = False
+    servers: tuple[str, ...] = ()
     newest_version: int = 0
     approval: Approval | None = None
 
@@ -100,6 +104,7 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
     steps: tuple[GroupStep, ...] = ()
     retained_services: dict[str, RetainedService] = {}
     retained_keys: tuple[str, ...] = ()  # The texts of the origin keys that the edit removes.
+    retains_authority: bool = False  # Whether the edit replaces the certificate authority.
     later_rounds: tuple[tuple[GroupStep, ...], ...] = ()
 
     def list_all_steps(self) -> list[GroupStep]:
@@ -118,8 +123,13 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return any(step.group == group for steps in self.later_rounds for step in steps)
 
     def list_removals(self) -> list[str]:
-        """Return the names under which the retained services and keys are reported."""
-        return [*self.retained_services, *(["origin_keys"] if self.retained_keys else [])]
+        """Return the names under which everything that is retained is reported."""
+        names = list(self.retained_services)
+        if self.retained_keys:
+            names.append("origin_keys")
+        if self.retains_authority:
+            names.append("the old certificate authority")
+        return names
 
     def list_additions(self) -> list[str]:
         """Return the names of the services that the change starts."""
@@ -213,6 +223,14 @@ class StepProgress(Struct, frozen=True, kw_only=True):
         return self.must_return or self.state in (StepState.RUNNING, StepState.RETURNING)
 
     @property
+    def keeps_target(self) -> bool:
+        """Whether the group has or gets the step's target, even if the change has failed."""
+        if self.state is StepState.STAYS or self.step.is_addition:
+            return True
+        is_under_way = self.state in (StepState.RUNNING, StepState.STARTING)
+        return not self.step.may_return and (is_under_way or self.has_left_base)
+
+    @property
     def must_return(self) -> bool:
         """Whether the group has yet to begin its return, if the change has failed."""
         if not (self.step.may_return and self.has_left_base and self.has_hosts):
@@ -273,6 +291,25 @@ class ChangeProgress(Struct, frozen=True):
             )
             for name, successor in self._list_successions()
         ]
+
+    def hold_servers(self) -> ChangeProgress:
+        """Return the progress with those servers as STAYS whose return would lock a client out."""
+        if not self.has_failed:
+            return self
+        clients = {
+            server: progress.step.group
+            for progress in self.steps
+            if progress.keeps_target and not self.is_withdrawn(progress)
+            for server in progress.step.servers
+        }
+
+        def hold(progress: StepProgress) -> StepProgress:
+            client = clients.get(progress.step.group)
+            if client is None or progress.state is not StepState.DONE:
+                return progress
+            return replace(progress, state=StepState.STAYS, reason=f"{client} has the new password")
+
+        return replace(self, steps=tuple(map(hold, self.steps)))
 
     def find_culprit(self) -> StepProgress | None:
         """Return the first step that has failed by itself, if one is known."""

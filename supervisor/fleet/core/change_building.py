@@ -36,10 +36,11 @@ class StepDraft(Struct, frozen=True, kw_only=True):
 
 
 class Removals(Struct, frozen=True):
-    """The services that some hosts lose, and the origin keys that all of them lose."""
+    """The services that some hosts lose, and the origin keys and the CA that all of them lose."""
 
     services: dict[str, RetainedService] = {}
     keys: tuple[str, ...] = ()
+    has_authority: bool = False
 
 
 def find_removals(
@@ -65,9 +66,12 @@ def find_removals(
             if not is_restored:
                 inherited = _follow_successors(name, retained, new, successors)
                 services[name] = _unite(services.get(name, inherited), inherited)
+    is_inherited = any(change.retains_authority for change in taken_over)
+    is_replaced = is_inherited or new.staged_authority != old.staged_authority
     return Removals(
         {name: services[name] for name in sorted(services)},
         tuple(key for key in dict.fromkeys(keys) if key not in new.origin_keys),
+        has_authority=is_replaced and new.staged_authority is not None,
     )
 
 
@@ -123,10 +127,13 @@ def build_changes(
     drafts: Sequence[StepDraft],
     removals: Removals,
     continuing: Sequence[Change],
+    has_staged_authority: bool,
     binds: Mapping[str, frozenset[str]],
 ) -> tuple[Change, ...]:
     """Return all changes of a revision. `binds` has what each group binds, before or after."""
     changes = [_add_bound_removals(change, removals, binds) for change in continuing]
+    if not has_staged_authority:
+        changes = [replace(change, retains_authority=False) for change in changes]
     with_hosts = [draft for draft in drafts if draft.has_hosts]
     if with_hosts:
         stages = arrange_stages({draft.step.group: draft.direction for draft in with_hosts}, binds)
@@ -138,6 +145,7 @@ def build_changes(
                 steps=steps,
                 retained_services=removals.services,
                 retained_keys=removals.keys,
+                retains_authority=removals.has_authority,
                 later_rounds=tuple(later_rounds),
             )
         )

@@ -15,6 +15,7 @@ from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import asdict, replace
 
 from hart.ident import Ident
 from steadlib.limits import SERVICES_MAX
@@ -165,6 +166,14 @@ class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
     includes_single_instances: bool = False  # Whether a reboot may take a whole service down.
 
 
+class StagedAuthority(Struct, frozen=True, kw_only=True):
+    """A certificate authority to which the hosts switch. secrets/authority.py has the rules."""
+
+    version: int  # The version under which its account and certificates are stored.
+    name: str  # As in the file's `certificates`.
+    replaces: str  # The ID of the certificate authority from which the hosts switch.
+
+
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
@@ -186,6 +195,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     reboots: DeclaredReboots = DeclaredReboots()
     certificates: str = ""  # The certificate authority, if the file names one.
     trust_hash: str = ""  # The hash of its `certificates-trust`, if it has that key.
+    staged_authority: StagedAuthority | None = None  # The revision after the switch drops it.
     checks_from_outside: bool = True  # Whether commands visit the sites and the published ports.
     balancer_url: str = ""  # That of the load balancer in the fleet's AWS stack.
     needs: dict[str, PackageNeeds] = {}  # By service. Only `stead apply` reads these two.
@@ -206,6 +216,16 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
+
+    @property
+    def has_versions(self) -> bool:
+        """Whether it names a version of a secret or of a CA, which Stead 0.5.0 would ignore."""
+        return bool(self.secret_versions) or self.staged_authority is not None
+
+    def list_differences(self, other: Declaration) -> list[str]:
+        """Return the names of the fields that differ, except those that the publisher sets."""
+        own_fields, other_fields = (asdict(_select_file_fields(item)) for item in (self, other))
+        return [name for name, value in own_fields.items() if value != other_fields[name]]
 
     def list_groups(self) -> list[str]:
         """Return the groups of the services, and those that the file only configures."""
@@ -272,3 +292,14 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return [
             name for name, service in self.services.items() if not held.isdisjoint(service.roles)
         ]
+
+
+def _select_file_fields(declaration: Declaration) -> Declaration:
+    """Return a declaration without what the publisher adds, and without empty scopes."""
+    scopes = declaration.config_scopes
+    return replace(
+        declaration,
+        config_scopes={name: scope for name, scope in scopes.items() if scope != ConfigScope()},
+        config_versions={},
+        config_hashes={},
+    )

@@ -9,8 +9,8 @@ else follows from it on the hosts.
   IDs of the revisions that it builds on, from which a host can tell what its author knew.
 
 Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read. Format 3
-adds the versions of secrets and the later rounds of a change. A revision without either is stored
-in format 2, so that hosts with Stead 0.5.0 can follow it.
+adds the versions of secrets, a staged certificate authority and the later rounds of a change. A
+revision without these is stored in format 2, so that hosts with Stead 0.5.0 can follow it.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def format(self) -> int:
         """The oldest format that can store this content."""
         has_rounds = any(change.later_rounds for change in self.changes)
-        return FORMAT if self.declaration.secret_versions or has_rounds else UNVERSIONED_FORMAT
+        return FORMAT if self.declaration.has_versions or has_rounds else UNVERSIONED_FORMAT
 
     def approves_spec(self, group: str, spec: str) -> bool:
         """Return whether this document has a spec or its hash. A locked ring runs no other spec.

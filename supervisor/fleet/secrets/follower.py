@@ -7,6 +7,7 @@ The hosts do this themselves, so it also happens if `stead apply` is interrupted
 - A listed or formerly listed host without the role is removed once it has unloaded the service, and
   no rollout of the edit can still be rolled back.
 - The webhook for alerts is deleted if the file no longer declares it, and so are obsolete values.
+- The reverse proxy switches to a staged certificate authority once the edit's change is complete.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.document import read_document
 from supervisor.fleet.secrets.additions import add_readers
+from supervisor.fleet.secrets.authority import AuthoritySwitcher
 from supervisor.fleet.secrets.consents import Consent, ConsentFile
 from supervisor.fleet.secrets.removals import Removals
+from supervisor.model.reverse_proxy import PROXY_GROUP
 
 POLL_S: Final = 2.0  # The interval between checks while a removal waits for something.
 PAUSE_S: Final = 0.25  # A check reads all secrets, so many new ones must not cause a check each.
@@ -37,6 +40,7 @@ class ReaderFollower(HostPart):
         self._host = host
         self._file = ConsentFile(host.settings.ring_state_dir / "reader-consents")
         self._removals = Removals(host)
+        self._switcher = AuthoritySwitcher(host)
         self._logged_errors: dict[str, str] = {}  # The last error, by subject.
 
     def accept(self, consent: Consent) -> None:
@@ -67,20 +71,25 @@ class ReaderFollower(HostPart):
                 await add_readers(host, consent, document.content.declaration)
             except SteadError as error:
                 self._log_error(consent.group, error)
+        is_waiting = False
+        try:
+            is_waiting = await self._switcher.step(document)
+        except SteadError as error:
+            self._log_error(PROXY_GROUP, error, "the certificate authority")
         try:
             self._file.save(self._list_valid_consents())
-            return await self._removals.step(document)
+            is_waiting |= await self._removals.step(document)
         except SteadError as error:
             self._log_error("fleet", error)
-            return False
+        return is_waiting
 
     def _list_valid_consents(self) -> list[Consent]:
         now, is_locked = clock.wall(), self._host.records.is_locked
         return [item for item in self._file.consents if item.is_valid(now, is_locked=is_locked)]
 
-    def _log_error(self, subject: str, error: SteadError) -> None:
+    def _log_error(self, subject: str, error: SteadError, changed: str = "the readers of secrets") -> None:
         """Write an error to the journal, unless it repeats the previous one."""
-        message = f"cannot change the readers of secrets: {with_next(error)}"
+        message = f"cannot change {changed}: {with_next(error)}"
         if self._logged_errors.get(subject) != message:
             self._logged_errors[subject] = message
             self._host.journal.write("config", subject, message, level="warning")

@@ -15,13 +15,8 @@ role, whose access depends on rules and keys that are not in the declaration.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final
-
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.host import Host
-from supervisor.base import clock
-from supervisor.cluster.rollout.queued_request import start_delay_s
 from supervisor.fleet.converger import Converger
 from supervisor.fleet.core import reports
 from supervisor.fleet.core.declaration import Declaration
@@ -29,6 +24,7 @@ from supervisor.fleet.core.document import Document
 from supervisor.fleet.core.state import FleetHost
 from supervisor.fleet.secrets import facts, rules
 from supervisor.fleet.secrets.rules import Departure, GroupReaders
+from supervisor.fleet.secrets.turns import Turns
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.model.secrets.versions import KEPT_VALUES, split_name
@@ -36,8 +32,6 @@ from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permit_secret import has_rules
 
-# How long a removal must have been due. A newer revision arrives within this time.
-SETTLE_S: Final = 5.0
 
 
 class Removals:
@@ -48,27 +42,27 @@ class Removals:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._due_since: dict[str, float] = {}  # By what is to be removed.
+        self._turns = Turns(host)
         # A cache: a group had no leaving readers with this revision and these stored secrets.
         self._settled_records: dict[str, object] = {}
 
     async def step(self, document: Document) -> bool:
         """Carry out the due removals, and return whether more may become due soon."""
         host, declaration = self._host, document.content.declaration
-        previously_due, self._due_since = self._due_since, {}
+        self._turns.begin_check()
         if host.records.is_locked or host.parts[Converger].has_pending_change:
             return False
-        is_waiting = await self._stop_alerts(document, previously_due)
+        is_waiting = await self._stop_alerts(document)
         own_roles = declaration.list_roles(host.sys.member_id)
         for group, roles in declaration.reader_roles.items():
             has_aws_role = any("aws" in declaration.roles.get(role, {}) for role in roles)
             if not has_aws_role and any(role in own_roles for role in roles):
-                is_waiting |= await self._remove_readers(group, document, previously_due)
-            is_waiting |= await self._delete_obsolete(group, document, previously_due)
+                is_waiting |= await self._remove_readers(group, document)
+            is_waiting |= await self._delete_obsolete(group, document)
         return is_waiting
 
     async def _delete_obsolete(
-        self, group: str, document: Document, previously_due: Mapping[str, float]
+        self, group: str, document: Document
     ) -> bool:
         """Delete a group's obsolete values in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
@@ -82,14 +76,14 @@ class Removals:
         writers = members or frozenset(self._list_hosts(document))
         if host.sys.member_id not in writers:
             return False
-        if self._is_own_turn(f"values of {group}", writers, document, previously_due):
+        if self._turns.is_own_turn(f"values of {group}", writers, document):
             for name in obsolete:
                 await host.ring.put(sealed.record_key(group, name), None, expect=None)
             host.journal.write("config", group, f"deleted the old values {', '.join(obsolete)}")
         return True
 
     async def _remove_readers(
-        self, group: str, document: Document, previously_due: Mapping[str, float]
+        self, group: str, document: Document
     ) -> bool:
         """Record a group's due removals in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
@@ -97,7 +91,7 @@ class Removals:
         records = (document.content.id, [host.records.get(key) for key in keys])
         if not keys or self._settled_records.get(group) == records:
             return False
-        readers = self._read_group(group, declaration)
+        readers = read_group(host, group, declaration)
         if not rules.list_leaving(readers, declaration):
             self._settled_records[group] = records
             return False
@@ -111,7 +105,7 @@ class Removals:
         ]
         if not due:
             return Departure.UNLOADING in departures.values()
-        if self._is_own_turn(group, readers.entitled, document, previously_due):
+        if self._turns.is_own_turn(group, readers.entitled, document):
             public_keys = [config_secret.find_reader(host, group, member_id) for member_id in due]
             rows = removed_readers.build_removal_rows(public_keys)
             await host.ring.add_rows(removed_readers.make_table_key(group), rows)
@@ -119,7 +113,7 @@ class Removals:
             host.journal.write("config", group, f"removed the readers without the role: {names}")
         return True
 
-    async def _stop_alerts(self, document: Document, previously_due: Mapping[str, float]) -> bool:
+    async def _stop_alerts(self, document: Document) -> bool:
         """Delete a withdrawn webhook in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
         stamp = declaration.withdrawn_webhook_stamp
@@ -133,7 +127,7 @@ class Removals:
         senders = frozenset(reader.hex() for reader in webhook.get_reader_ids())
         if host.sys.member_id not in senders:
             return False
-        if self._is_own_turn(SECRETS_GROUP, senders, document, previously_due):
+        if self._turns.is_own_turn(SECRETS_GROUP, senders, document):
             names = sealed.list_secret_names(host.records, SECRETS_GROUP)
             for name in rules.list_webhook_values(names, url_name):
                 # An operator's concurrent write wins over this one, so a new webhook stays.
@@ -141,45 +135,29 @@ class Removals:
             host.journal.write("config", SECRETS_GROUP, "stopped the alerts, as the fleet declares")
         return True
 
-    def _read_group(self, group: str, declaration: Declaration) -> GroupReaders:
-        """Describe a group, without the values that a command has stored for its next revision."""
-        host = self._host
-        locations = (location.partition(":") for location in declaration.secret_names)
-        declared = {
-            declaration.name_stored_secret(group, key)
-            for owner, _, key in locations
-            if owner == group
-        }
-        secrets = {
-            key: secret
-            for key, secret in facts.inspect_secrets(host, ServiceGroup.parse(group)).items()
-            if secret.is_used or is_certificate_secret(key) or key in declared
-        }
-        return GroupReaders(
-            group=group,
-            secrets=secrets,
-            entitled=rules.list_hosts_with_roles(declaration, declaration.reader_roles[group]),
-            excluded=frozenset(facts.list_excluded(host, group)),
-            members=frozenset(member.sys.member_id for member in host.census.members(group)),
-        )
-
     def _list_hosts(self, document: Document) -> dict[str, FleetHost]:
         hosts = reports.iter_hosts(self._host.records, self._host.ring.members, document)
         return {host.member_id: host for host in hosts}
 
-    def _is_own_turn(
-        self,
-        subject: str,
-        writers: frozenset[str],
-        document: Document,
-        previously_due: Mapping[str, float],
-    ) -> bool:
-        """Note that a removal is due, and return whether this host should carry it out now."""
-        host = self._host
-        reachable = [peer for peer in self._list_hosts(document).values() if peer.is_reachable]
-        if any(peer.revision > document.revision for peer in reachable):
-            return False  # This host's declaration is outdated.
-        self._due_since[subject] = previously_due.get(subject, clock.now())
-        able = [bytes.fromhex(peer.member_id) for peer in reachable if peer.member_id in writers]
-        delay_s = SETTLE_S + start_delay_s(host.ring.identity.key.id, author=b"", alive=able)
-        return clock.now() - self._due_since[subject] >= delay_s
+
+def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders:
+    """Describe a group, without the values that a command has stored for its next revision."""
+    locations = (location.partition(":") for location in declaration.secret_names)
+    declared = {
+        declaration.name_stored_secret(group, key)
+        for owner, _, key in locations
+        if owner == group
+    }
+    secrets = {
+        key: secret
+        for key, secret in facts.inspect_secrets(host, ServiceGroup.parse(group)).items()
+        if secret.is_used or is_certificate_secret(key) or key in declared
+    }
+    return GroupReaders(
+        group=group,
+        secrets=secrets,
+        entitled=rules.list_hosts_with_roles(declaration, declaration.reader_roles[group]),
+        excluded=frozenset(facts.list_excluded(host, group)),
+        members=frozenset(member.sys.member_id for member in host.census.members(group)),
+    )
+

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
+from typing import Final
 
 from msgspec import Struct
 
@@ -21,6 +22,10 @@ from supervisor.fleet.core.state import Convergence, FleetHost
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SIGNING_SECRET_NAME, URL_SECRET_NAME
+
+# The header marks the reader rules that `stead apply` has written.
+RULES_HEADER: Final = "# Written by stead apply from the fleet file.\n"
+RULE_START: Final = "[[host]]\n"
 
 
 class Departure(Enum):

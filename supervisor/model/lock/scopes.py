@@ -35,7 +35,7 @@ GROUP_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     **dict.fromkeys(("config secret store", "fleet secret store", "fleet secret copy"), SECRETS),
     "fleet secret exclude": ("removed-readers/*",),
     "config secret-readers": (*SECRETS, "secret-rules"),
-    **{f"certificate {verb}": CERTIFICATES for verb in ("add", "authority", "dns")},
+    **{f"certificate {verb}": CERTIFICATES for verb in ("add", "authority", "dns", "stage")},
     "certificate remove": (*CERTIFICATES, "secret/tls-hosts.*"),
     "certificate hosts": ("secret/certificate.*", "secret/tls-hosts.*", "removed-readers/*"),
     "certificate renew": ("certificate/*",),

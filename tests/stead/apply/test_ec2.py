@@ -20,7 +20,9 @@ from tests.support.sim.fleet.fleet_files import (
     environ,
     find_secret,
     get_password,
+    interrupt,
     plan,
+    read_status,
     read_declared_secret,
     refuse,
 )
@@ -263,6 +265,36 @@ def test_instances_lose_and_regain_access_with_their_role(fleet, operators):
     assert list_readable(await_in_service(launch(fleet, "web", operators), "web")) == {
         "web.default"
     }
+
+
+@with_keys_or_rules
+@with_keys_or_rules
+def test_a_role_gains_access_without_the_command_and_the_status_names_its_removal(
+    fleet, operators, monkeypatch
+):
+    _, web = start(fleet, operators)
+    both = FILE.replace('roles = ["db"]', 'roles = ["db", "web"]')
+    password = get_password(fleet)
+    interrupt(fleet, monkeypatch, both, is_published=True)
+    fleet.until("web runs db", lambda: web.serves("db", password=password), within_s=200)
+    apply(fleet, both, "--dry-run")
+
+    interrupt(fleet, monkeypatch, FILE, is_published=True)
+    fleet.wait(60)
+    assert "can still be read by h2" in read_status(fleet)
+    assert ("still admit" in read_status(fleet)) == (not fleet.has_keys)
+    apply(fleet, FILE, "--yes")
+    assert "still" not in read_status(fleet)
+
+
+@with_keys_or_rules
+def test_the_first_apply_needs_no_command_after_the_publication(fleet, operators, monkeypatch):
+    await_in_service(launch(fleet, "db", operators))
+    web = launch(fleet, "web", operators)
+    if fleet.has_keys:
+        await_in_service(web)
+    interrupt(fleet, monkeypatch, FILE, is_published=True)
+    fleet.until("web serves", web.serves, within_s=200)
 
 
 @with_keys_or_rules

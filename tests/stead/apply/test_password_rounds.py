@@ -9,11 +9,13 @@ from stead.apply.options import ApplyOptions
 from stead.cli.fleet.rollback import list_earlier_secrets
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.step_drafts import StepPreparation
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, interrupt, plan, read_stored_config, refuse
 from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.logins import KINDS, Logins, publish_client, publish_server
+from tests.support.sim.fleet.service import CRASHES
 
 __all__ = ["people"]  # A fixture.
 
@@ -31,6 +33,15 @@ ident = "t/shop/{release}"
 roles = ["app"]
 binds = ["{kind}:db.default"]
 update.min_healthy_time = "2s"
+"""
+FRONT = """
+[service.front]
+ident = "t/front/{release}"
+roles = ["app"]
+binds = ["db:shop.default"]
+update.min_healthy_time = "2s"
+[config."front.default"]
+port = 9000
 """
 BAD_RELEASE = 3
 
@@ -123,6 +134,37 @@ def test_a_bad_release_takes_the_password_back_with_it(people, shop, monkeypatch
 
     shop.apply(release=2)  # The correction brings the new password too.
     shop.until_replaced(old)
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_server_keeps_both_passwords_for_a_client_that_does_not_return(
+    people, shop, monkeypatch, is_locked
+):
+    """The commit repairs the client, so it has no working state to return to."""
+    fleet = shop.fleet
+    if is_locked:
+        lock(fleet.hosts[0], people)
+    fleet.publish("t/front/1", {"BINDS_OPTIONAL": "db=port\n"})
+    fleet.publish("t/front/2", {"BINDS_OPTIONAL": "db=port\n", **CRASHES})
+
+    def write_file(release, front):
+        return shop.write_file(release) + FRONT.format(release=front)
+
+    apply(fleet, write_file(1, front=1), "--yes")
+    monkeypatch.setattr(
+        StepPreparation, "_is_working", lambda self: self._group.service != "shop"
+    )
+
+    interrupt(fleet, monkeypatch, write_file(2, front=2), shop.rotate, is_published=True)
+    fleet.wait(300)
+
+    assert all("/shop/2/" in host.process("shop").config["release"] for host in fleet.hosts)
+    assert shop.logins.list_used() < shop.logins.list_accepted()
+    assert "new password" in apply(fleet, write_file(2, 2), code=ServiceError.exit_code).stderr
+
+    apply(fleet, write_file(2, front=1), "--yes")
+    assert len(shop.logins.list_accepted()) == 1
+    assert shop.logins.list_used() == shop.logins.list_accepted()
 
 
 def test_a_value_that_is_stored_but_not_published_changes_nothing(shop, monkeypatch):
@@ -246,3 +288,22 @@ def test_logins_that_could_fail_need_confirmation(tmp_path, kind):
         steps = json.loads(shop.apply(shop.rotate, "--json").stdout)["steps"]
 
         assert [step["subject"] for step in steps if step["act"] == "accept"] == ["failed requests"]
+
+
+def list_risks(fleet, text, *options):
+    steps = json.loads(apply(fleet, text, "--dry-run", "--json", *options, code=12).stdout)["steps"]
+    return [step["subject"] for step in steps if step["act"] == "accept"]
+
+
+@pytest.mark.parametrize("shop", ["postgresql"], indirect=True)
+def test_an_interim_login_needs_a_server_that_disables_it_afterwards(shop):
+    assert list_risks(shop.fleet, shop.write_file(), shop.rotate) == []
+    publish_server(shop.fleet, "postgresql", version=2, disables_accounts=False)
+    text = shop.write_file().replace("t/postgresql", "t/postgresql/2")
+    assert list_risks(shop.fleet, text, shop.rotate) == ["failed requests"]
+
+
+@pytest.mark.parametrize("shop", ["redis"], indirect=True)
+def test_a_rotation_leaves_a_second_password_of_the_file_alone(shop):
+    text = shop.write_file() + '[config."db.default"]\nsecond_password = "of-another-client"\n'
+    assert list_risks(shop.fleet, text, shop.rotate) == ["failed requests"]

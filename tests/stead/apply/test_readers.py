@@ -24,6 +24,7 @@ from tests.support.sim.fleet.fleet_files import (
     interrupt,
     launch,
     plan,
+    read_status,
     refuse,
 )
 from tests.support.sim.fleet.locked_ring import list_documents, lock, people
@@ -81,15 +82,16 @@ def test_a_reader_is_added_only_by_the_publication(people, fleet, monkeypatch, i
 
 
 @pytest.mark.parametrize("is_locked", [False, True])
-def test_a_removed_reader_returns_with_its_role(people, fleet, is_locked):
+def test_a_removed_reader_returns_with_its_role(people, fleet, monkeypatch, is_locked):
     if is_locked:
         lock(fleet.hosts[0], people)
     apply(fleet, FILE + ON_BOTH, "--yes")
     apply(fleet, FILE + ON_H1, "--yes")
     assert list_readers(fleet.hosts[0]) == ["h1"]
-    apply(fleet, FILE + ON_BOTH, "--yes")
+    interrupt(fleet, monkeypatch, FILE + ON_BOTH, is_published=True)
     fleet.wait(60)
     assert list_readers(fleet.hosts[0]) == ["h1", "h2"]
+    apply(fleet, FILE + ON_BOTH, "--dry-run")
 
 
 def test_a_repeated_command_finishes_a_removal_in_a_locked_ring(people, fleet):
@@ -99,7 +101,9 @@ def test_a_repeated_command_finishes_a_removal_in_a_locked_ring(people, fleet):
     fleet.wait(60)
     steps = plan(fleet, FILE + ON_H1)
     assert list(steps) == [f"remove readers of {GROUP}", "accept known secrets"]
+    assert "can still be read by h2" in read_status(fleet)
     apply(fleet, FILE + ON_H1, "--yes")
+    assert "can still be read" not in read_status(fleet)
     assert list_readers(fleet.hosts[0]) == ["h1"]
 
 
@@ -282,6 +286,7 @@ def test_alerts_start_and_stop_with_their_key(people, fleet, monkeypatch, is_loc
     fleet.wait(60)
     if is_locked:
         assert plan(fleet, SERVICE + ON_H1)["remove alerts"]["removal"]
+        assert "former webhook" in read_status(fleet)
         apply(fleet, SERVICE + ON_H1, "--yes")
     assert not has_webhook(fleet)
     apply(fleet, SERVICE + ON_H1, "--dry-run")

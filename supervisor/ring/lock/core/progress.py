@@ -67,6 +67,17 @@ def claim_key(public_key: bytes) -> str:
     return f"key:{public_key.hex()}"
 
 
+def claim_authority(directory: object, email: object, trust_anchor: object) -> str:
+    """Return the claim of the document that names a certificate authority."""
+    return _claim("authority", directory, email, trust_anchor)
+
+
+def _list_authority_claims(fields: Fields | None) -> list[str]:
+    if fields is None:
+        return [NEVER_ALLOWED]
+    return [claim_authority(*map(fields.get, ("directory", "email", "trust_anchor")))]
+
+
 def _list_config_claims(fields: Fields | None) -> list[str]:
     if fields is None:
         return [_claim("text", ""), NEVER_ALLOWED]
@@ -127,6 +138,7 @@ RULES: Final = (  # The first matching rule applies.
         Writer.GROUP_MEMBER,
         initial=(),
     ),
+    ProgressRule(r"group/[^/]+/certificates", Writer.GROUP_MEMBER, _list_authority_claims),
     ProgressRule(r"ring/job/.+", Writer.GROUP_MEMBER, is_unlimited=True, initial=()),
     ProgressRule(r"group/[^/]+/secret/.+", Writer.READER, _list_secret_claims),
     ProgressRule(r"ring/join", Writer.ANY_MEMBER, _list_join_claims),

@@ -88,7 +88,7 @@ def plan(*arguments, **options):
 
 
 def list_steps(result):
-    actions = (*result.new_hosts, *result.unused_values, *result.follow_ups)
+    actions = (*result.new_hosts, *result.unused_values, *result.grants)
     lines = [*(action.line for action in actions), *result.returns]
     return [str(line) for line in (*lines, *(action.line for action in result.removals))]
 
@@ -147,7 +147,7 @@ def test_a_lost_key_is_copied_from_another_key_under_a_new_name():
     assert [item.key.stored_name for item in store.destinations] == ["password.v2000"]
     assert (store.value.source.group, store.value.reader) == (WEB, "a")
     assert not store.line.is_removal
-    assert (result.follow_ups, result.obstacles) == ((), ())
+    assert (result.grants, result.obstacles) == ((), ())
 
 
 def test_a_key_is_not_copied_by_a_lost_host_whose_login_is_still_known():
@@ -236,6 +236,22 @@ def test_a_rollback_returns_only_to_a_usable_value(earlier, steps):
     secrets = {"password": stored("a"), **({"password.v1": earlier} if earlier else {})}
     options = {"before": write_file(), "down": "c", "earlier_versions": {f"{WEB}:password": 1}}
     assert list_steps(plan(write_file(), {WEB: secrets}, **options)) == steps
+
+
+@pytest.mark.parametrize(("down", "obstacles"), [("", []), ("c", [UnavailableError])])
+def test_a_shared_secret_returns_only_while_all_of_its_hosts_are_reachable(down, obstacles):
+    text, readers = write_file(SHARED, web="ac"), {WEB: "ac", DB: "b"}
+    secrets = {
+        group: {"password": stored(hosts), "password.v1": stored(hosts, stamp=0.5)}
+        for group, hosts in readers.items()
+    }
+    versions = {f"{group}:password": 1 for group in readers}
+    inputs = build_inputs(text, secrets, before=text, down=down, earlier_versions=versions)
+    groups = inputs.state.facts.groups
+    groups[WEB] = replace(groups[WEB], members=["a", "c"])
+    result = plan_secrets(inputs)
+    assert list_steps(result) == ["revert secret login"]
+    assert list(map(type, result.obstacles)) == obstacles
 
 
 def test_only_a_webhook_that_the_file_has_declared_is_removed():

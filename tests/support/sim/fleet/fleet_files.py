@@ -81,6 +81,11 @@ def interrupt(fleet, monkeypatch, text, *arguments, is_published):
         apply(fleet, text, "--yes", *arguments, code=130)
 
 
+def read_status(fleet):
+    result = fleet.hosts[0].stead("fleet", "status")
+    return " ".join((result.stdout + result.stderr).split())
+
+
 def get_password(fleet):
     """Return the password, which all running services must share."""
     (password,) = {item.config["password"] for item in fleet.processes if item.ended_at is None}

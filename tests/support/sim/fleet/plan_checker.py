@@ -34,6 +34,7 @@ WRITES: Final[dict[type, set[str]]] = {
     plan_steps.DiscardCertificates: {"RemoveAuthority", "ChangeSecretReaders"},
     plan_steps.ShareCertificate: {"ChangeCertificateHosts"},
     plan_steps.SetCertificateAuthority: {"SetAuthority"},
+    plan_steps.StageCertificateAuthority: {"StageAuthority"},
     plan_steps.RestoreGroupFiles: {"UploadFile", "StoreSecret", "RestoreDocument"},
     plan_steps.PublishRevision: {"StageConfigs", "PublishFleet"},
     plan_steps.GrantSecretAccess: VALUE_WRITES | READER_WRITES,
