@@ -43,8 +43,8 @@ from supervisor.certificates.core.documents import (
     covers,
     find_staged_version,
     identify_authority,
-    name_staged_secret,
     iter_restricted_names,
+    name_staged_secret,
     secret_name,
 )
 from supervisor.certificates.messages import (
@@ -53,7 +53,7 @@ from supervisor.certificates.messages import (
 )
 from supervisor.fleet.core.declaration import StagedAuthority
 from supervisor.fleet.core.document import FORMAT
-from supervisor.fleet.messages import build_unversioned_error
+from supervisor.fleet.messages import build_format_error
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.reverse_proxy import PROXY_GROUP
@@ -106,7 +106,7 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
     elif _is_in_force(listing, name, inputs):
         return None
     if state.fleet.format < FORMAT:
-        raise build_unversioned_error("the supervisor")
+        raise build_format_error("the supervisor")
     versions = [*map(find_staged_version, secrets), staged.version if staged is not None else 0]
     version = max(round(state.facts.now * 1000), max(versions) + 1)
     return StagedAuthority(version=version, name=name, replaces=present_id)

@@ -32,7 +32,11 @@ def declare_as_written(fleet: FleetFile, state: RingState, setup: HostSetup) -> 
 
 
 def build_declaration(
-    fleet: CompletedFleet, layout: Layout, state: RingState, records: Records, staged_authority: StagedAuthority | None = None,
+    fleet: CompletedFleet,
+    layout: Layout,
+    state: RingState,
+    records: Records,
+    staged_authority: StagedAuthority | None = None,
 ) -> Declaration:
     """Return a file's declaration. `records` has the builds, and the keys that signed them."""
     previous = state.fleet.declaration

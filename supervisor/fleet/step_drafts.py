@@ -161,7 +161,13 @@ class StepPreparation:
     # --- The step
 
     def build_draft(
-        self, step_id: str, configs: Sequence[ConfigId], release: str | None, *, has_hosts: bool, servers: tuple[str, ...],
+        self,
+        step_id: str,
+        configs: Sequence[ConfigId],
+        release: str | None,
+        *,
+        has_hosts: bool,
+        servers: tuple[str, ...],
     ) -> StepDraft:
         """Build the steps. `release` is the one against which the configuration was validated."""
         config, *later_configs = configs if has_hosts else configs[-1:]

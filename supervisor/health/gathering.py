@@ -52,7 +52,11 @@ def gather_evidence(
         census=host.census,
         now=clock.wall(),
         symptoms=symptoms,
-        group_findings=[*drift.list_group_findings(view), *electors.list_differences(view), *list_leftovers(view)],
+        group_findings=[
+            *drift.list_group_findings(view),
+            *electors.list_differences(view),
+            *list_leftovers(view),
+        ],
         # A host with Stead 0.5.0 names no revision.
         reports={
             key: item for key, item in reports.items() if item.revision_id in (b"", view.content.id)

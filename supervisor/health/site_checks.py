@@ -23,7 +23,11 @@ from supervisor.certificates.core.documents import (
 from supervisor.certificates.core.schedule import Stage
 from supervisor.certificates.messages import CertificateRow
 from supervisor.certificates.status import build_certificate_rows, get_request
-from supervisor.certificates.validity import describe_certificate_problem, find_certificate, has_failed_order
+from supervisor.certificates.validity import (
+    describe_certificate_problem,
+    find_certificate,
+    has_failed_order,
+)
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite
 from supervisor.fleet.core.outcome import Finding, Kind
 from supervisor.fleet.secrets.authority import is_switch_pending

@@ -175,7 +175,9 @@ def _explain_removals(
     # Hosts cannot remove readers in a locked ring, which requires an operator's signature, or for
     # AWS roles, whose rules and keys are not in the declaration.
     def is_left_to_command(action: Removal) -> bool:
-        if inputs.state.facts.is_locked or isinstance(action, RemoveInstances | WriteRules | DeleteRules):
+        if inputs.state.facts.is_locked or isinstance(
+            action, RemoveInstances | WriteRules | DeleteRules
+        ):
             return True
         return isinstance(action, RemoveHosts) and bool(access[action.group].aws_roles)
 

@@ -49,7 +49,12 @@ from supervisor.certificates.messages import (
     StageAuthority,
     UploadCertificate,
 )
-from supervisor.certificates.replacement import Replacement, commit, obtain_replacement, request_renewals
+from supervisor.certificates.replacement import (
+    Replacement,
+    commit,
+    obtain_replacement,
+    request_renewals,
+)
 from supervisor.certificates.status import (
     build_certificate_rows,
     describe_next_attempt,

@@ -218,9 +218,15 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     former_hosts: tuple[str, ...] = ()
 
     @property
-    def has_versions(self) -> bool:
-        """Whether it names a version of a secret or of a CA, which Stead 0.5.0 would ignore."""
-        return bool(self.secret_versions) or self.staged_authority is not None
+    def chooses_addresses(self) -> bool:
+        """Whether a spec says if its service uses the private network."""
+        return any(item.parse().private_network is not None for item in self.services.values())
+
+    @property
+    def needs_third_format(self) -> bool:
+        """Whether Stead 0.5.0 would misread it."""
+        has_versions = bool(self.secret_versions) or self.staged_authority is not None
+        return has_versions or self.chooses_addresses
 
     def list_differences(self, other: Declaration) -> list[str]:
         """Return the names of the fields that differ, except those that the publisher sets."""

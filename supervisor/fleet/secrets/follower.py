@@ -87,7 +87,9 @@ class ReaderFollower(HostPart):
         now, is_locked = clock.wall(), self._host.records.is_locked
         return [item for item in self._file.consents if item.is_valid(now, is_locked=is_locked)]
 
-    def _log_error(self, subject: str, error: SteadError, changed: str = "the readers of secrets") -> None:
+    def _log_error(
+        self, subject: str, error: SteadError, changed: str = "the readers of secrets"
+    ) -> None:
         """Write an error to the journal, unless it repeats the previous one."""
         message = f"cannot change {changed}: {with_next(error)}"
         if self._logged_errors.get(subject) != message:

@@ -38,7 +38,9 @@ def list_leftovers(view: FleetView) -> Iterator[Finding]:
             text = "its reader rules still admit an AWS role that the file does not"
             yield Finding(Kind.NOTICE, text, group, APPLY_AGAIN)
     if _has_withdrawn_webhook(view):
-        yield Finding(Kind.NOTICE, "the file's former webhook still gets them", "alerts", APPLY_AGAIN)
+        yield Finding(
+            Kind.NOTICE, "the file's former webhook still gets them", "alerts", APPLY_AGAIN
+        )
 
 
 def _name_former_readers(view: FleetView, group: str) -> list[str]:
@@ -51,11 +53,15 @@ def _name_former_readers(view: FleetView, group: str) -> list[str]:
         former = {key for key, departure in departures.items() if departure is Departure.DUE}
     if not has_rules(host.ring, group) or _has_own_rules(view, group):
         admitted = {reader for secret in readers.secrets.values() for reader in secret.admitted}
-        former |= {key for key in admitted & hosts.keys() if set(roles).isdisjoint(hosts[key].roles)}
+        former |= {
+            key for key in admitted & hosts.keys() if set(roles).isdisjoint(hosts[key].roles)
+        }
     record = host.records.get(rules_key(group))
     if record is not None and record.body is not None:  # Rules need their author as a reader.
         former.discard(member_id(record.author).hex())
-    return sorted(hosts[key].label if key in hosts else key[:8] for key in former - readers.excluded)
+    return sorted(
+        hosts[key].label if key in hosts else key[:8] for key in former - readers.excluded
+    )
 
 
 def _read_rules(view: FleetView, group: str) -> str:

@@ -33,7 +33,6 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permit_secret import has_rules
 
 
-
 class Removals:
     """The removals for which this host is waiting.
 
@@ -61,9 +60,7 @@ class Removals:
             is_waiting |= await self._delete_obsolete(group, document)
         return is_waiting
 
-    async def _delete_obsolete(
-        self, group: str, document: Document
-    ) -> bool:
+    async def _delete_obsolete(self, group: str, document: Document) -> bool:
         """Delete a group's obsolete values in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
         names = sealed.list_secret_names(host.records, group)
@@ -82,9 +79,7 @@ class Removals:
             host.journal.write("config", group, f"deleted the old values {', '.join(obsolete)}")
         return True
 
-    async def _remove_readers(
-        self, group: str, document: Document
-    ) -> bool:
+    async def _remove_readers(self, group: str, document: Document) -> bool:
         """Record a group's due removals in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
         keys = host.records.keys(sealed.make_secret_prefix(group))
@@ -144,9 +139,7 @@ def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders
     """Describe a group, without the values that a command has stored for its next revision."""
     locations = (location.partition(":") for location in declaration.secret_names)
     declared = {
-        declaration.name_stored_secret(group, key)
-        for owner, _, key in locations
-        if owner == group
+        declaration.name_stored_secret(group, key) for owner, _, key in locations if owner == group
     }
     secrets = {
         key: secret
@@ -160,4 +153,3 @@ def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders
         excluded=frozenset(facts.list_excluded(host, group)),
         members=frozenset(member.sys.member_id for member in host.census.members(group)),
     )
-

@@ -22,8 +22,8 @@ from tests.support.sim.fleet.fleet_files import (
     get_password,
     interrupt,
     plan,
-    read_status,
     read_declared_secret,
+    read_status,
     refuse,
 )
 from tests.support.sim.fleet.instances import (
@@ -267,7 +267,6 @@ def test_instances_lose_and_regain_access_with_their_role(fleet, operators):
     }
 
 
-@with_keys_or_rules
 @with_keys_or_rules
 def test_a_role_gains_access_without_the_command_and_the_status_names_its_removal(
     fleet, operators, monkeypatch

@@ -151,9 +151,7 @@ def test_a_server_keeps_both_passwords_for_a_client_that_does_not_return(
         return shop.write_file(release) + FRONT.format(release=front)
 
     apply(fleet, write_file(1, front=1), "--yes")
-    monkeypatch.setattr(
-        StepPreparation, "_is_working", lambda self: self._group.service != "shop"
-    )
+    monkeypatch.setattr(StepPreparation, "_is_working", lambda self: self._group.service != "shop")
 
     interrupt(fleet, monkeypatch, write_file(2, front=2), shop.rotate, is_published=True)
     fleet.wait(300)

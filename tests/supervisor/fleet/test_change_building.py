@@ -43,6 +43,7 @@ def build(*drafts, removals=None, continuing=()):
         drafts=drafts,
         removals=removals or Removals(),
         continuing=continuing,
+        has_staged_authority=False,
         binds=BINDS,
     )
 

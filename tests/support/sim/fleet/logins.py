@@ -21,7 +21,7 @@ def _render_settings(config=CONFIG):
     return '{"settings": {{toJson cfg}}, ' + config.removeprefix("{")
 
 
-def publish_server(fleet, kind, *, has_second_password=True):
+def publish_server(fleet, kind, *, version=1, has_second_password=True, disables_accounts=True):
     """Publish a test service with the real package's schema for its passwords."""
     real = json.loads((PROJECT / SCHEMAS[kind] / "config.schema.json").read_text())
     schema = {
@@ -31,12 +31,14 @@ def publish_server(fleet, kind, *, has_second_password=True):
         "additionalProperties": True,
     }
     text = json.dumps(schema).replace('"reload": true', '"reload": false')
+    if not disables_accounts:
+        text = text.replace("disables-deleted-accounts", "")
     files = {
         "default.toml": DEFAULTS.replace("8080", "5432") + "[application]\n",
         "config.schema.json": text if has_second_password else text.replace("reloads-second", ""),
         "config/service.json": _render_settings(),
     }
-    fleet.publish(f"t/{kind}/1", files)
+    fleet.publish(f"t/{kind}/{version}", files)
 
 
 def publish_client(fleet, kind, version, *, crashes=False, has_fixed_user=False):
