@@ -78,7 +78,7 @@ def _list_writers(view: FleetView, readers: Collection[sealed.PublicKey]) -> set
 
 
 class AuthoritySwitcher:
-    """This host's part in the switch, and in the deletion of staged CAs."""
+    """One host's part in the switch, and in the deletion of staged CAs."""
 
     def __init__(self, host: Host) -> None:
         self._host, self._turns = host, Turns(host)

@@ -1,4 +1,4 @@
-"""Let the hosts that could make the same write take turns in a fixed order, so that one makes it."""
+"""Let the hosts that could make the same write take turns, so that only one makes it."""
 
 from __future__ import annotations
 
