@@ -45,7 +45,11 @@ def list_leftovers(view: FleetView) -> Iterator[Finding]:
 
 def _name_former_readers(view: FleetView, group: str) -> list[str]:
     host, declaration = view.host, view.declaration
-    readers, roles = read_group(host, group, declaration), declaration.reader_roles[group]
+    try:
+        readers = read_group(host, group, declaration)
+    except InputError:
+        return []  # The service reports a secret that is corrupt.
+    roles = declaration.reader_roles[group]
     hosts = {peer.member_id: peer for peer in view.hosts}
     former = set()
     if host.records.is_locked or set(roles).intersection(declaration.list_aws_roles()):

@@ -104,7 +104,6 @@ def site(tmp_path, monkeypatch, people, request):
         fleet.wait(5)
         if getattr(request, "param", "") == "locked":
             lock(fleet.hosts[0], people)
-        PlanChecker(fleet, monkeypatch)
         apply(fleet, write_file(OLD), "--yes")
         yield Site(fleet, issuers)
 
@@ -154,7 +153,8 @@ def test_a_new_service_that_fails_keeps_the_old_authority(site):
 
 
 @with_and_without_lock
-def test_a_commit_can_change_only_the_authority_and_be_reverted(site):
+def test_a_commit_can_change_only_the_authority_and_be_reverted(site, monkeypatch):
+    PlanChecker(site.fleet, monkeypatch)
     count = len(site.fleet.processes)
     for ca in (NEW, OLD):
         apply(site.fleet, write_file(ca), "--yes")

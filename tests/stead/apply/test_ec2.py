@@ -276,6 +276,7 @@ def test_a_role_gains_access_without_the_command_and_the_status_names_its_remova
     password = get_password(fleet)
     interrupt(fleet, monkeypatch, both, is_published=True)
     fleet.until("web runs db", lambda: web.serves("db", password=password), within_s=200)
+    fleet.wait(30)
     apply(fleet, both, "--dry-run")
 
     interrupt(fleet, monkeypatch, FILE, is_published=True)
