@@ -9,7 +9,7 @@ from stead.apply.options import ApplyOptions
 from stead.apply.summary import describe_services, list_other_addresses
 from stead.files.fleet_file import FleetFile
 from stead.plan.fleet_plan import FleetPlan
-from stead.plan.lines import PlanLine
+from stead.plan.lines import RECORD_ACTION, PlanLine
 from stead.plan.placement import HostSetup
 from stead.plan.text import show_plan_lines
 from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
@@ -55,7 +55,8 @@ def show_result(
     """Print the outcome, and return the exit code."""
     place = f"; serving {summarize_names(addresses)}" if addresses else ""
     lines = [*setup.lines, *plan.list_lines()]
-    differs = bool(lines or plan.drift or setup.failures)
+    has_changes = any(line.action != RECORD_ACTION for line in lines)
+    differs = bool(has_changes or plan.drift or setup.failures)
     if options.as_json:
         rows = [line.to_json_row() for line in lines]
         drift = list(map(hint_rewriters.messages, [*map(str, setup.failures), *plan.drift]))
@@ -63,7 +64,7 @@ def show_result(
         result = {"steps": rows, "drift": drift, "notes": notes, "revision": revision}
         source = describe_source(plan.state.fleet.ring, options)
         show_json({**result, "applied": not options.dry_run, **source})
-    elif not differs and revision == plan.state.fleet.revision:
+    elif not (differs or lines) and revision == plan.state.fleet.revision:
         say(f"nothing to do: the fleet matches the file{place}")
     elif options.wait_s and not options.dry_run:
         say(f"done in {describe_running_time()}{place}")

@@ -15,6 +15,8 @@ from steadlib.messages import to_plain
 from supervisor.model.messages.config_view import KeyChange
 
 RISK_ACTION: Final = "accept"
+# A line with this action announces a revision that changes nothing on the hosts.
+RECORD_ACTION: Final = "record"
 
 
 class PlanLine(Struct, frozen=True):

@@ -180,6 +180,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
             "isolate": declaration.protection.isolate or None,
             "private-network": declaration.protection.private_network or None,
             "certificates": declaration.certificates or None,
+            "check-from-outside": None if declaration.checks_from_outside else False,
             **list_reboot_settings(declaration.reboots),
         }
 

@@ -97,7 +97,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         risks += _plan_unchecked_settings(inputs, groups)
     else:
         declaration = _keep_derived_fields(new, state)
-        lines = tuple(plan_other_causes(declaration, state, groups.edited))
+        lines = plan_other_causes(declaration, state, groups.edited)
         publication = replace(publication, declaration=declaration, service_lines=lines)
     first_logins, last_logins = _plan_logins(inputs, publication.declaration)
     steps, later_steps = _order_steps(

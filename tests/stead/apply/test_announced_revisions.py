@@ -1,5 +1,7 @@
 """A plan announces every revision, whatever its cause. The tests use a simulated fleet."""
 
+import json
+
 import pytest
 
 from supervisor.fleet.core.document import read_document
@@ -18,31 +20,35 @@ def assert_announced_once(fleet, text, line):
         return read_document(fleet.hosts[0].internals.records).revision
 
     before = read_revision()
-    assert line in plan(fleet, text)
-    apply(fleet, text, "--yes")
+    assert line in apply(fleet, text, "--yes").stdout
     published = read_revision()
     assert published > before
-    apply(fleet, text, "--dry-run")
-    apply(fleet, text)
+    assert json.loads(apply(fleet, text, "--json").stdout)["steps"] == []
     assert read_revision() == published
 
 
-@pytest.mark.parametrize(
-    "setting", ["fleet.check-from-outside = false", '[config."web.default"]'], ids=str
-)
-def test_a_setting_without_a_line_of_its_own_is_announced(fleet, setting):
+def test_turning_the_visits_off_is_a_change(fleet):
     apply(fleet, FILE, "--yes")
-    assert_announced_once(fleet, FILE + setting, "change fleet")
+    text = FILE + "fleet.check-from-outside = false"
+    assert list(plan(fleet, text)) == ["change fleet"]
+    assert_announced_once(fleet, text, "check-from-outside")
+
+
+def test_a_field_without_a_line_of_its_own_is_announced_but_is_no_difference(fleet):
+    apply(fleet, FILE, "--yes")
+    text = FILE + '[config."web.default"]'
+    assert "record fleet" in apply(fleet, text, "--dry-run").stdout
+    assert_announced_once(fleet, text, "record fleet")
 
 
 def test_a_file_that_adopts_a_manual_change_is_announced(fleet):
-    config = FILE + '[config."web.default"]\nword = "{}"\n'
-    apply(fleet, config.replace('"{}"', '"old"'), "--yes")
+    config = FILE + '[config."web.default"]\nword = '
+    apply(fleet, config + '"old"', "--yes")
     run(fleet.hosts[0], "config", "apply", "web.default", "word=new")
-    assert_announced_once(fleet, config.replace('"{}"', '"new"'), "change web.default")
+    assert_announced_once(fleet, config + '"new"', "record web.default")
 
 
 def test_the_permits_of_a_newly_locked_ring_are_announced(fleet, people):
     apply(fleet, FILE, "--yes")
     lock(fleet.hosts[0], people)
-    assert_announced_once(fleet, FILE, "renew permits")
+    assert_announced_once(fleet, FILE, "record permits")
