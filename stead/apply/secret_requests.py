@@ -42,8 +42,8 @@ from stead.plan.secrets.actions import (
 from stead.plan.secrets.inputs import Inputs, list_access
 from stead.plan.secrets.plan import SecretPlan, plan_removals
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.cli.configuration.sealing import fetch_named_readers, seal_value
-from supervisor.cli.options import get_login_name
+from supervisor.client.login_name import get_login_name
+from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.secrets.messages import (
     AwaitReaders,

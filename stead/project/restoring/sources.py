@@ -10,18 +10,19 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.agent.backups.choice import Source
-from stead.agent.backups.log_catalog import LOG_SUFFIX
-from stead.hosts.backup_location import DEFAULT_LOCATION, BackupPlace
 from stead.hosts.operations import Unpack
 from stead.hosts.plan_files import stream_archive
-from stead.hosts.protocol import CHUNK_SIZE, PROJECTS_DIR
+from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent_protocol.operations import PackRepository, ReadSource, RepositoryAccess
 from stead.project.hosts import Host, Hosts
 from stead.project.restoring.reverted_hosts import has_reverted_data
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import walk
+from supervisor.backups.choice import Source
+from supervisor.backups.log_catalog import LOG_SUFFIX
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 
 class Location(Struct, frozen=True):
