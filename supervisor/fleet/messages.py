@@ -59,6 +59,7 @@ class FleetState(Struct, kw_only=True):
     findings: list[Finding] = []  # How groups and changes differ from the declaration.
     open_changes: list[OpenChange] = []
     data: list[DataStatus] = []
+    has_outdated_permits: bool = False  # Even an unchanged file then gets a new revision.
 
 
 class GetFleet(Request[FleetState], tag="fleet state"):
