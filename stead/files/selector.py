@@ -18,17 +18,13 @@ import click
 
 from stead.environments import ENVIRONMENT_VARIABLE, FLEET_FILE, PRODUCTION
 from stead.project_location import find_project_path
+from steadlib.advice import HINT
 from steadlib.cli.console import hint_rewriters
 from steadlib.errors import UsageError
 
 SELECTOR_HELP: Final = (
     "Environment to use, such as staging, or another fleet file with an optional environment "
     f"[default: STEAD_ENV, or production in {FLEET_FILE}]."
-)
-# This matches the start of a suggested command, unless it has a selector or is for a host's shell.
-HINT: Final = re.compile(
-    r"(?<![\w/.@=-])(?<!sudo )(?<!-u )(?<!on that host: )(?<!on each host: )stead "
-    r"(?=(?:--on \S+ )?(?P<words>[a-z][a-z -]*))"
 )
 DEFAULT_APPLY: Final = re.compile(rf"\bstead apply {re.escape(FLEET_FILE)}\b")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from stead.environments import FLEET_FILE, PRODUCTION
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.alerts import find_withdrawn_webhook
@@ -45,6 +46,7 @@ def build_declaration(
         former_hosts = _list_former_hosts(state, listed_ids=list_pinned(layout))
     return Declaration(
         defaults_version=DEFAULTS_VERSION,
+        selector=name_selector(fleet),
         services={
             name: DeclaredService(service.spec.render(), service.roles)
             for name, service in sorted(fleet.services.items())
@@ -79,6 +81,14 @@ def build_declaration(
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
     )
+
+
+def name_selector(fleet: FleetFile) -> str:
+    """Return the value of `--env` that selects a fleet in its file's directory, or ""."""
+    environment = fleet.environment if fleet.environment != PRODUCTION else ""
+    if fleet.path.name == FLEET_FILE or fleet.path.suffix != ".toml":
+        return environment
+    return f"{fleet.path.name}:{environment}" if environment else fleet.path.name
 
 
 def list_origin_keys(fleet: FleetFile, records: Records) -> tuple[str, ...]:

@@ -139,7 +139,7 @@ def _build_placeholders(detail: Mapping[str, str], since: datetime | None) -> di
     """Return an event's details together with the phrases that the templates use."""
     values = {
         "service": detail.get("group", "").partition(".")[0],
-        "next": f"stead config history {detail.get('group')}",  # Other events have their own.
+        "next": f"stead config history {detail.get('group')}",  # For a queued event of Stead 0.5.0.
         "time": f"{since:%H:%M} UTC" if since is not None else "",
         "outcome": "reachable again, or no longer in the ring",
         **detail,

@@ -46,6 +46,7 @@ from supervisor.features.notifications.core.events import (
     RingState,
     RolloutSnapshot,
     add_page_link,
+    add_selector,
     detect_events,
 )
 from supervisor.features.notifications.core.incident_rules import IncidentRules
@@ -54,6 +55,7 @@ from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
+from supervisor.fleet.core.document import read_selector
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.health.symptoms.core.incidents import Incident, update_incidents
 from supervisor.health.symptoms.review import review_symptoms
@@ -160,6 +162,7 @@ class Notifier(HostPart):
         ]
         if any("group" in event.detail for event in new_events):
             new_events = await self._add_project_details(new_events)
+        new_events = [add_selector(item, read_selector(self._host.records)) for item in new_events]
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 
     async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:

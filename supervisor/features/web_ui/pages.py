@@ -25,12 +25,14 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, quote, urlencode
 
 from aiohttp import web
 from msgspec import Struct
 
+from steadlib.advice import add_environment
 from steadlib.errors import (
     DeniedError,
     LimitError,
@@ -76,6 +78,7 @@ from supervisor.features.web_ui.hosts import (
     summarize_hosts,
 )
 from supervisor.features.web_ui.session import set_cookie
+from supervisor.fleet.core.document import read_selector
 from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
 from supervisor.health.summaries import overview
@@ -184,6 +187,7 @@ async def _route(context: PageContext) -> web.StreamResponse:
                 "operator": context.operator,
                 "here": context.request.path_qs,  # The URL to return to after an action.
                 "may": context.may_run,
+                "advise": partial(add_environment, selector=read_selector(context.host.records)),
                 "this_host": context.host.sys.member_id,
                 "elsewhere": _list_fallback_urls(context),
                 "done": await _fetch_outcome(context),

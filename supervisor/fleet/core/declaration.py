@@ -178,6 +178,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
     defaults_version: int = 0  # The `DEFAULTS_VERSION` of the command that has read the file.
+    selector: str = ""  # The value of `--env` with which commands reach this fleet, if any.
     services: dict[str, DeclaredService] = {}
     hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
     roles: dict[str, dict[str, object]] = {}  # The [role] tables.

@@ -22,7 +22,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from steadlib.errors import FormatError, LimitError
+from steadlib.errors import FormatError, InputError, LimitError
 from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
@@ -167,6 +167,14 @@ def read_document(records: Records) -> Document:
     """Return the current document. Raise InputError if it is unreadable."""
     record = records.get(FLEET_KEY)
     return NO_DOCUMENT if record is None else _parse_record(record)
+
+
+def read_selector(records: Records) -> str:
+    """Return the value of `--env` that this fleet's advice needs, or ""."""
+    try:
+        return read_document(records).content.declaration.selector
+    except InputError:
+        return ""
 
 
 @lru_cache(maxsize=2)

@@ -18,6 +18,8 @@ from urllib.parse import quote
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from steadlib.advice import add_environment
+
 DAY_S: Final = 86_400.0
 WARN_S: Final = (14 * DAY_S, 2 * DAY_S)
 
@@ -169,7 +171,7 @@ def _detect_config_rollbacks(before: RingState, after: RingState, at: float) -> 
                 kind=EventKind.CONFIG_ROLLED_BACK,
                 subject=f"{group} {version}",
                 at=at,
-                detail={"group": group, "because": reason},
+                detail={"group": group, "because": reason, "next": f"stead config history {group}"},
             )
 
 
@@ -196,6 +198,14 @@ def add_page_link(event: Event, base_url: str) -> Event:
     if base_url and path:
         detail["page"] = f"{base_url}{path}"
     return replace(event, detail=detail)
+
+
+def add_selector(event: Event, selector: str) -> Event:
+    """Return the event with advice for a fleet's environment. A project's advice has its own."""
+    if "next" not in event.detail or "project" in event.detail:
+        return event
+    advice = add_environment(event.detail["next"], selector)
+    return replace(event, detail={**event.detail, "next": advice})
 
 
 def format_utc_timestamp(at: float) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from supervisor.features.notifications.core.events import Event, EventKind
+from supervisor.features.notifications.core.events import Event
 from supervisor.features.projects.checks import adapt_command
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_services
@@ -26,8 +26,6 @@ def add_project_details(
         return event
     record = records[service]
     detail["project"] = service
-    if event.kind is EventKind.CONFIG_ROLLED_BACK:
-        detail["next"] = f"stead config history {detail['group']}"
     if "next" in detail:
         detail["next"] = adapt_command(detail["next"], service, record)
     if "to" in detail:

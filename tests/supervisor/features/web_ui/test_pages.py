@@ -65,6 +65,17 @@ async def test_page_of_a_dead_host_suggests_next_steps(
 
 
 @pytest.mark.asyncio
+async def test_a_suggested_command_names_the_environment_of_the_fleet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "read_selector", lambda _: "staging")
+    async with serve_gateway(tmp_path) as (host, gateway):
+        lost = host.ring.add_member(2, "h2", health=MemberHealth.DEAD)
+        text = await fetch_page(gateway, create_operator_token(host), f"/hosts/{lost.id.hex()}")
+    assert "STEAD_ENV=staging stead ring depart" in text
+
+
+@pytest.mark.asyncio
 async def test_the_page_of_a_service_shows_its_processes(tmp_path: Path) -> None:
     async with serve_gateway(tmp_path) as (host, gateway):
         host.sys = replace(host.sys, member_id=host.ring.key.id.hex())
