@@ -17,8 +17,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.limits import TRUST_MAX
 from supervisor.base.control.messages import Request
-from supervisor.certificates.cli.authority import create_internal_authority
-from supervisor.certificates.cli.sealing import build_sealed_fields
+from supervisor.certificates.client import build_sealed_fields, create_internal_authority
 from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
     AUTHORITIES,

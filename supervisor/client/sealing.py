@@ -14,7 +14,10 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
+from steadlib.cli.console import say
 from steadlib.errors import UsageError
+from supervisor.base import clock
+from supervisor.client.login_name import get_login_name
 from supervisor.model.messages.config import GetSecretRecipients, SecretRecipients, StoreSecret
 
 SendRequest = Callable[[GetSecretRecipients], SecretRecipients]
@@ -75,3 +78,30 @@ def seal_value(key: str, value: str, readers: Readers, *, by: str, at: float) ->
         revision=readers.revision,
         has_default_readers=not readers.are_named,
     )
+
+
+def build_secret_request(
+    send_request: SendRequest,
+    group: str,
+    key: str,
+    get_value: Callable[[], str],
+    hosts: Sequence[str],
+    *,
+    command_line: str | None = None,
+) -> StoreSecret:
+    """Encrypt a secret and build the request that stores it.
+
+    The supervisor is first asked which hosts may read the secret. Only then is `get_value` called,
+    and its result is encrypted for those hosts. `hosts` holds the values of the option `--for`,
+    without which the secret keeps its readers.
+
+    `command_line` is quoted in an error that asks for a list of hosts. It defaults to
+    `config apply --secret`.
+    """
+    if hosts:
+        readers = fetch_named_readers(send_request, group, key, hosts)
+    else:
+        readers = fetch_present_readers(send_request, group, key, command_line=command_line)
+    request = seal_value(key, get_value(), readers, by=get_login_name(), at=clock.wall())
+    say(f"{key} is encrypted for {', '.join(readers.names)}")
+    return request

@@ -44,9 +44,8 @@ def check_tunnel(
         text = "the tunnel of the private network is not running"
         yield Finding(Kind.FAILED, text, "", APPLY_AGAIN)
     elif problem := host.tunnel.problem:
-        text, _, advice = problem.partition("; next: ")
-        advice = advice or f"stead --on {host.sys.hostname} why {NETWORK_SERVICE}"
-        yield Finding(Kind.FAILED, f"the private network is broken: {text}", "", advice)
+        advice = problem.advice or f"stead --on {host.sys.hostname} why {NETWORK_SERVICE}"
+        yield Finding(Kind.FAILED, f"the private network is broken: {problem.cause}", "", advice)
 
 
 def check_confinement(service: Service) -> Iterator[Finding]:

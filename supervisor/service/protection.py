@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from msgspec import Struct
+
 from supervisor.base.part import HostPart
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.census import Census
@@ -72,12 +74,28 @@ class BaseFirewall(HostPart):
         return []
 
 
+class TunnelProblem(Struct, frozen=True):
+    """Why traffic cannot pass the tunnel, and what helps. It is false if there is no problem."""
+
+    cause: str = ""
+    advice: str = ""
+
+    def __bool__(self) -> bool:
+        return bool(self.cause)
+
+    def __str__(self) -> str:
+        return f"{self.cause}; next: {self.advice}" if self.advice else self.cause
+
+
+NO_PROBLEM: Final = TunnelProblem()
+
+
 class BaseTunnel:
     """A tunnel that carries no traffic, so that all members are reached at their ring address."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
-        self.problem = ""  # The reason why traffic cannot pass the tunnel, or "".
+        self.problem = NO_PROBLEM
 
     def read_network(self) -> PrivateNetwork:
         """Return the tunnel addresses. The same object is returned until they change."""

@@ -305,7 +305,7 @@ def list_problems(service: Service) -> list[str]:
         service.records.write_error,
         service.error_boundary.recent_error,
         publish_error,
-        service.host.tunnel.problem if service.name == NETWORK_SERVICE else "",
+        str(service.host.tunnel.problem) if service.name == NETWORK_SERVICE else "",
     )
     return [problem for problem in problems if problem]
 

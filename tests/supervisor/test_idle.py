@@ -283,7 +283,7 @@ def test_idle_project_host_reacts_to_kernel_changes_within_a_second(
         host.wait(GRACE_S - 2)
         assert not host.internals.tunnel.problem
         host.wait(3.1)
-        assert host.internals.tunnel.problem == "broken"
+        assert host.internals.tunnel.problem.cause == "broken"
         write_tunnel_status(host)
         host.wait(1.1)
         assert not host.internals.tunnel.problem

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
 from secrets import token_hex
 from typing import Final
@@ -17,11 +17,10 @@ from steadlib.cli.file_arguments import read_argument_bytes
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import TRUST_MAX
-from supervisor.base import clock
-from supervisor.certificates.cli.sealing import (
+from supervisor.certificates.cli.options import for_option
+from supervisor.certificates.client import (
     build_sealed_fields,
-    for_option,
-    import_pem_module,
+    create_internal_authority,
 )
 from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
@@ -46,7 +45,6 @@ from supervisor.certificates.messages import (
     SetDnsProvider,
 )
 from supervisor.cli.configuration.config_secret import read_secret
-from supervisor.client.sealing import SendRequest
 from supervisor.client.sending import send
 
 # These CAs require an external account binding (EAB) to create an account.
@@ -186,27 +184,6 @@ def _read_account_binding(
             f"authority {address}", cause, next=f"{command_line} --eab-kid ID --eab-key FILE"
         )
     return {}, command_line
-
-
-def create_internal_authority(
-    send_request: SendRequest, group: str, hosts: str | None, renew: Sequence[str]
-) -> SetAuthority:
-    """Build the request for a new private CA whose key only the group's hosts can read."""
-    pem = import_pem_module()
-    key = pem.new_key()
-    certificate = pem.create_root_certificate(group, key, clock.wall()).decode()
-    text = json.dumps({"key": key.decode(), "certificate": certificate, "seed": token_hex(16)})
-    secret_fields = build_sealed_fields(
-        send_request,
-        group,
-        ACCOUNT_SECRET,
-        lambda: text,
-        hosts,
-        command_line=f"stead certificate authority {group} {INTERNAL_CA}",
-    )
-    return SetAuthority(
-        directory=INTERNAL_CA, trust=certificate, renew=list(renew), **secret_fields
-    )
 
 
 def describe_replacement(result: AuthorityChanged) -> str:

@@ -14,11 +14,8 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.cli.sections import seconds_option
 from steadlib.errors import ErrorCode, UnavailableError, UsageError
 from steadlib.limits import SECRET_MAX
-from supervisor.certificates.cli.sealing import (
-    build_sealed_fields,
-    for_option,
-    import_pem_module,
-)
+from supervisor.certificates.cli.options import for_option
+from supervisor.certificates.client import build_sealed_fields, import_pem_module
 from supervisor.certificates.core.documents import normalize_domain_name, secret_name
 from supervisor.certificates.messages import (
     CertificateRow,

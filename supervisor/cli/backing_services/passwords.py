@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from supervisor.cli.configuration.config_secret import build_secret_request
+from supervisor.client.sealing import build_secret_request
 from supervisor.client.sending import send
 from supervisor.model.messages.config import ApplySecret
 

@@ -16,8 +16,8 @@ from steadlib.cli.console import say, warn
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.cli.backup import this_host
-from supervisor.cli.configuration.config_secret import build_secret_request
 from supervisor.cli.options import choose_root
+from supervisor.client.sealing import build_secret_request
 from supervisor.client.sending import send
 from supervisor.model.host_file.entries import (
     EntryId,

@@ -29,7 +29,8 @@ from steadlib.cli.sections import seconds_option
 from steadlib.errors import FormatError, UsageError
 from steadlib.limits import COMMAND_WAIT_S, GROUP_CONFIG_MAX
 from steadlib.text import decode_text
-from supervisor.cli.configuration.config_secret import build_secret_request, read_secret
+from supervisor.cli.configuration.config_secret import read_secret
+from supervisor.client.sealing import build_secret_request
 from supervisor.client.sending import send
 from supervisor.model.messages.config import (
     ApplyConfig,

@@ -5,7 +5,6 @@ Secret values are encrypted before they leave this process.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from getpass import getpass
 
 import click
@@ -17,44 +16,9 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import SECRET_MAX
 from steadlib.text import decode_secret_input
-from supervisor.base import clock
 from supervisor.cli.rules_file import read_rules_file
-from supervisor.client.login_name import get_login_name
-from supervisor.client.sealing import (
-    SendRequest,
-    fetch_named_readers,
-    fetch_present_readers,
-    seal_value,
-)
 from supervisor.client.sending import send
-from supervisor.model.messages.config import ChangeSecretReaders, StoreSecret
-
-
-def build_secret_request(
-    send_request: SendRequest,
-    group: str,
-    key: str,
-    get_value: Callable[[], str],
-    hosts: Sequence[str],
-    *,
-    command_line: str | None = None,
-) -> StoreSecret:
-    """Encrypt a secret and build the request that stores it.
-
-    The supervisor is first asked which hosts may read the secret. Only then is `get_value` called,
-    and its result is encrypted for those hosts. `hosts` holds the values of the option `--for`,
-    without which the secret keeps its readers.
-
-    `command_line` is quoted in an error that asks for a list of hosts. It defaults to
-    `config apply --secret`.
-    """
-    if hosts:
-        readers = fetch_named_readers(send_request, group, key, hosts)
-    else:
-        readers = fetch_present_readers(send_request, group, key, command_line=command_line)
-    request = seal_value(key, get_value(), readers, by=get_login_name(), at=clock.wall())
-    say(f"{key} is encrypted for {', '.join(readers.names)}")
-    return request
+from supervisor.model.messages.config import ChangeSecretReaders
 
 
 def read_secret(

@@ -23,6 +23,7 @@ from supervisor.features.private_network.tunnel import get_tunnel
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
 from supervisor.model.storage.spec_store import get_file_stamp
+from supervisor.service.protection import NO_PROBLEM, TunnelProblem
 
 if TYPE_CHECKING:
     from supervisor.service.host_interfaces import HostPort
@@ -58,7 +59,7 @@ class NetworkMonitor(HostPart):
                     with suppress(OSError):  # The next reboot removes the interface as well.
                         routes.remove_private_network()
                 self._track_faults([])
-                self._tunnel.set_problem("")
+                self._tunnel.set_problem(NO_PROBLEM)
                 await host.sync.services_notified.wait()
                 worked_at = clock.now()
                 continue
@@ -66,7 +67,7 @@ class NetworkMonitor(HostPart):
             stamp = get_file_stamp(path)
             problem = await self._find_problem(network)
             self._tunnel.set_problem(
-                problem if clock.now() - worked_at > GRACE_S else "", self._faults
+                problem if clock.now() - worked_at > GRACE_S else NO_PROBLEM, self._faults
             )
             await sleep_until_tick(INTERVAL_S)
             if problem:
@@ -89,19 +90,20 @@ class NetworkMonitor(HostPart):
             fault for key, fault in current.items() if now - self._fault_times[key] > GRACE_S
         )
 
-    async def _find_problem(self, network: PrivateNetwork) -> str:
+    async def _find_problem(self, network: PrivateNetwork) -> TunnelProblem:
         host = self._host
         assert network.range is not None
         path = host.root.service(NETWORK_SERVICE) / STATUS_FILE
         try:
             routes.add_guard_route(network.range)
         except OSError as error:
-            return f"cannot add the route that keeps {network.range} inside the tunnel: {error}"
+            cause = f"cannot add the route that keeps {network.range} inside the tunnel: {error}"
+            return TunnelProblem(cause)
         try:
             text = await asyncio.to_thread(path.read_bytes)
             status = msgspec.json.decode(text, type=TunnelStatus)
         except (OSError, msgspec.DecodeError) as error:
-            return f"cannot read the state of the tunnel: {error}"
+            return TunnelProblem(f"cannot read the state of the tunnel: {error}")
         live_peers = [
             peer
             for peer in network.addresses.keys() - {host.sys.member_id}
@@ -113,7 +115,7 @@ class NetworkMonitor(HostPart):
             [LinkFault(peer, status.links.get(peer)) for peer in (*broken_links, *fallbacks)]
         )
         if status.error or not broken_links:
-            return status.error
+            return TunnelProblem(status.error)
         peer, *others = broken_links
         names = {
             member.sys.member_id: member.sys.hostname
@@ -122,4 +124,4 @@ class NetworkMonitor(HostPart):
         name = names.get(peer, network.addresses[peer])
         cause, advice = describe_link(status.links.get(peer), name, network.port)
         suffix = f", and {len(others)} more links are broken" if others else ""
-        return f"this host {cause}{suffix}; next: {advice}"
+        return TunnelProblem(f"this host {cause}{suffix}", advice)

@@ -22,7 +22,7 @@ from supervisor.model.private_network import (
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import HostPort
-from supervisor.service.protection import NETWORK_CONFIG_KEY, BaseTunnel
+from supervisor.service.protection import NETWORK_CONFIG_KEY, BaseTunnel, TunnelProblem
 
 GROUP: Final = ServiceGroup.parse(NETWORK_GROUP)
 
@@ -46,9 +46,9 @@ class Tunnel(BaseTunnel):
     def list_notices(self) -> list[IsolationNotice]:
         return []
 
-    def set_problem(self, problem: str, faults: tuple[LinkFault, ...] = ()) -> None:
+    def set_problem(self, problem: TunnelProblem, faults: tuple[LinkFault, ...] = ()) -> None:
         if problem and not self.problem:
-            self._host.journal.write("service", NETWORK_SERVICE, problem, level="warning")
+            self._host.journal.write("service", NETWORK_SERVICE, str(problem), level="warning")
         self.problem, self.link_faults = problem, faults
 
     def _replace_guard_route(self, tunnel_range: IPv4Network | None) -> None:

@@ -1,31 +1,19 @@
-"""Helpers for the certificate commands that store a sealed secret.
-
-A sealed secret is encrypted so that only selected hosts can read it.
-"""
+"""Build the requests that carry a certificate's secrets, encrypted for the hosts that read them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from importlib import import_module
+import json
+from collections.abc import Callable, Sequence
+from secrets import token_hex
 from types import ModuleType
 from typing import TypedDict
 
-import click
-
 from steadlib.about import advise_extra
 from steadlib.errors import UsageError
-from supervisor.cli.configuration.config_secret import build_secret_request
-from supervisor.client.sealing import SendRequest
-
-for_option = click.option(
-    "--for",
-    "hosts",
-    metavar="HOST,HOST",
-    help=(
-        "Hosts that can read the private keys [default: the hosts that can read the group's "
-        "secrets]."
-    ),
-)
+from supervisor.base import clock
+from supervisor.certificates.core.documents import ACCOUNT_SECRET, INTERNAL_CA
+from supervisor.certificates.messages import SetAuthority
+from supervisor.client.sealing import SendRequest, build_secret_request
 
 
 class SealedFields(TypedDict):
@@ -65,10 +53,32 @@ def build_sealed_fields(
 def import_pem_module() -> ModuleType:
     """Import the PEM module, or raise UsageError if the `certificates` extra is missing."""
     try:
-        return import_module("supervisor.certificates.pem")
+        from supervisor.certificates import pem  # It needs that extra.
     except ImportError:
         raise UsageError(
             "certificates",
             "the required library is not installed",
             next=advise_extra("certificates"),
         ) from None
+    return pem
+
+
+def create_internal_authority(
+    send_request: SendRequest, group: str, hosts: str | None, renew: Sequence[str]
+) -> SetAuthority:
+    """Build the request for a new private CA whose key only the group's hosts can read."""
+    pem = import_pem_module()
+    key = pem.new_key()
+    certificate = pem.create_root_certificate(group, key, clock.wall()).decode()
+    text = json.dumps({"key": key.decode(), "certificate": certificate, "seed": token_hex(16)})
+    secret_fields = build_sealed_fields(
+        send_request,
+        group,
+        ACCOUNT_SECRET,
+        lambda: text,
+        hosts,
+        command_line=f"stead certificate authority {group} {INTERNAL_CA}",
+    )
+    return SetAuthority(
+        directory=INTERNAL_CA, trust=certificate, renew=list(renew), **secret_fields
+    )
