@@ -265,6 +265,7 @@ class ChooseAuthority(Operation[None], tag="choose_authority"):
     trust: str  # Additional CA certificates to trust when connecting to the authority.
     readers: Sequence[str]
     renew: Sequence[str]  # The domain names that need a certificate from the new authority.
+    staged_version: int = 0  # If set, the authority is only stored, for a change of the fleet.
 
 
 class RunJob(Operation[None], tag="run_job"):

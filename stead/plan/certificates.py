@@ -158,10 +158,11 @@ def _plan_staging(
         readers = state.to_recipients(wanted.union(state.members.keys() & account.readers))
     return StageCertificateAuthority(
         lines=(line,),
-        choice=ChooseAuthority(PROXY_GROUP, staged.name, fleet.trusted_cas, readers, renewed),
+        choice=ChooseAuthority(
+            PROXY_GROUP, staged.name, fleet.trusted_cas, readers, renewed, staged.version
+        ),
         # Hosts accept a new account only from a reader of the present one.
         member_id=_choose_recipient(inputs, account.readers),
-        version=staged.version,
     )
 
 
