@@ -5,29 +5,38 @@ Those hosts are `localhost`, and the EC2 instances that install Stead from a whe
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
+from typing import Final
 
 from hart.root import Root
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError, with_next
 from steadlib.files import make_dirs
-from supervisor.backups.restic_program import find_restic, get_restic_link
+from supervisor.backups.restic_program import OLDEST_RESTIC, find_restic, get_restic_link
+
+RETRY_DELAY_S: Final = 10.0
 
 
-def provide_restic(root: Root) -> None:
+def provide_restic(root: Root, *, attempts: int = 1) -> None:
     """Download conda-forge's restic, unless the host already has a restic.
 
     A failure is only a warning, because services without data need no restic. The backups of any
     other service fail until restic exists, and the fleet's status reports that.
     """
     with suppress(NotFoundError):
-        find_restic(root)
+        find_restic(root, oldest=OLDEST_RESTIC)
         return
     say("downloading restic, which backs up the services' data")
-    try:
-        download_restic(root)
-    except (SteadError, OSError) as error:
-        warn(f"backups will fail, because restic could not be downloaded: {with_next(error)}")
+    for remaining in reversed(range(attempts)):
+        try:
+            download_restic(root)
+        except (SteadError, OSError) as error:
+            if remaining:
+                time.sleep(RETRY_DELAY_S)
+                continue
+            warn(f"backups will fail, because restic could not be downloaded: {with_next(error)}")
+        return
 
 
 def download_restic(root: Root) -> None:

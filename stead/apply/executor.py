@@ -98,7 +98,7 @@ class Executor:
                 self._ring.choose_authority(step.member_id, step.choice)
             case plan_steps.StageCertificateAuthority():
                 try:
-                    self._ring.choose_authority(step.member_id, step.choice, step.version)
+                    self._ring.choose_authority(step.member_id, step.choice)
                 except UnavailableError as error:
                     error.next = "check DNS, port 80 and certificates in [fleet]"
                     raise

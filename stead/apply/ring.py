@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
-from msgspec.structs import asdict
-
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.ring_state import RingState
 from steadlib.cli.invocation import Client
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.version_check import build_too_old_error
 from supervisor.base.control.messages import Request
-from supervisor.certificates.messages import StageAuthority
 from supervisor.client import sending
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT
 from supervisor.fleet.messages import GetFleet
@@ -43,17 +40,11 @@ class Ring:
             return self.send(request)
         return sending.send_through(self.client.on(member_id), request)
 
-    def choose_authority(self, member_id: str, choice: ChooseAuthority, version: int = 0) -> None:
-        """Create the account of a certificate authority, and have a particular host store it.
-
-        With a `version`, the host only stages it.
-        """
+    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Create the account of a certificate authority, and have a particular host store it."""
         from stead.hosts.certificates import build_authority_request  # This import is slow.
 
-        request = build_authority_request(self.send, choice)
-        if version:
-            request = StageAuthority(**asdict(request), version=version)
-        self.send_to(member_id, request)
+        self.send_to(member_id, build_authority_request(self.send, choice))
 
     def has_socket_of(self, member_id: str) -> bool:
         """Return whether `send_to` uses that host's control socket instead of a token."""

@@ -12,6 +12,8 @@ from contextlib import suppress
 from secrets import token_hex
 from typing import Final, Protocol
 
+from msgspec.structs import asdict
+
 from stead.hosts.operations import ChooseAuthority
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, UnavailableError
@@ -31,6 +33,7 @@ from supervisor.certificates.messages import (
     RemoveAuthority,
     RenewCertificates,
     SetAuthority,
+    StageAuthority,
 )
 from supervisor.certificates.validity import find_certificate, has_failed_order
 from supervisor.client.sealing import SendRequest
@@ -69,6 +72,14 @@ def describe_authority(authority: str) -> str:
 
 
 def build_authority_request(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
+    """Return the request that sets a CA, or that only stages it."""
+    request = _create_account(send, choice)
+    if choice.version:
+        return StageAuthority(**asdict(request), version=choice.version)
+    return request
+
+
+def _create_account(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
     """Create the internal CA's key or an ACME account, encrypted for `choice.readers`."""
     group, readers = choice.group, ",".join(choice.readers)
     if choice.authority == INTERNAL_CA:

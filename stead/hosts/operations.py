@@ -265,6 +265,7 @@ class ChooseAuthority(Operation[None], tag="choose_authority"):
     trust: str  # Additional CA certificates to trust when connecting to the authority.
     readers: Sequence[str]
     renew: Sequence[str]  # The domain names that need a certificate from the new authority.
+    version: int = 0  # If set, the authority is only staged, and a fleet's hosts switch to it.
 
 
 class RunJob(Operation[None], tag="run_job"):

@@ -97,8 +97,10 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
     staged = old.staged_authority
     pending = staged if staged is not None and staged.replaces == present_id else None
     name = fleet.certificates or DEFAULT_AUTHORITY
-    if not (fleet.certificates or old.certificates):
-        name = pending.name if pending is not None else present.directory
+    # A pending switch has changed `old.certificates`, but not the CA.
+    is_present_declared = pending.replaces_declared if pending else bool(old.certificates)
+    if not (fleet.certificates or is_present_declared):
+        name = present.directory
     trust_hash = hash_text(fleet.trusted_cas) if fleet.trusted_cas else ""
     if pending is not None and (name, trust_hash) == (pending.name, old.trust_hash):
         if name_staged_secret(pending.version) in secrets:
@@ -109,7 +111,9 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
         raise build_format_error("the supervisor")
     versions = [*map(find_staged_version, secrets), staged.version if staged is not None else 0]
     version = max(round(state.facts.now * 1000), max(versions) + 1)
-    return StagedAuthority(version=version, name=name, replaces=present_id)
+    return StagedAuthority(
+        version=version, name=name, replaces=present_id, replaces_declared=is_present_declared
+    )
 
 
 def _find_account(inputs: Inputs, listing: CertificateList) -> SecretFacts | None:
@@ -158,10 +162,11 @@ def _plan_staging(
         readers = state.to_recipients(wanted.union(state.members.keys() & account.readers))
     return StageCertificateAuthority(
         lines=(line,),
-        choice=ChooseAuthority(PROXY_GROUP, staged.name, fleet.trusted_cas, readers, renewed),
+        choice=ChooseAuthority(
+            PROXY_GROUP, staged.name, fleet.trusted_cas, readers, renewed, staged.version
+        ),
         # Hosts accept a new account only from a reader of the present one.
         member_id=_choose_recipient(inputs, account.readers),
-        version=staged.version,
     )
 
 

@@ -70,7 +70,6 @@ class StageCertificateAuthority(Struct, frozen=True, kw_only=True):
     lines: tuple[PlanLine]
     choice: ChooseAuthority
     member_id: str
-    version: int
 
 
 class RestoreGroupFiles(Struct, frozen=True, kw_only=True):

@@ -218,13 +218,14 @@ def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
     former_versions = {
         key: version for key, version in old.secret_versions.items() if key not in new.secret_names
     }
+    has_same_authority = (new.certificates, new.trust_hash) == (old.certificates, old.trust_hash)
     return replace(
         new,
         electors=old.electors,
         reader_roles=new.reader_roles if old.reader_roles else {},
         needs=old.needs,
         choices=old.choices,
-        staged_authority=old.staged_authority,
+        staged_authority=old.staged_authority if has_same_authority else new.staged_authority,
         secret_versions=former_versions | new.secret_versions,
     )
 

@@ -13,6 +13,7 @@ from hart.root import Root
 from steadlib.errors import NotFoundError
 from steadlib.linux.program import run_program
 
+OLDEST_RESTIC: Final = (0, 17)  # It has introduced `restore --overwrite`, which a move needs.
 VERSION_TIMEOUT_S: Final = 30.0  # This allows for a busy host.
 
 

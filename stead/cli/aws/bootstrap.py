@@ -357,7 +357,7 @@ def start_supervisor(settings: BootstrapSettings) -> str:
 
     The supervisor is told in advance which services will be loaded.
     """
-    provide_restic(choose_root(settings.root))
+    provide_restic(choose_root(settings.root), attempts=3)  # No later command tries again.
     announce(choose_root(settings.root).sup, {*settings.file.services, *settings.services.services})
     run_system_command("systemctl", "enable", "--now", "stead")
     deadline = time.monotonic() + START_TIMEOUT_S

@@ -28,7 +28,7 @@ from supervisor.backups.restic import (
     list_label_options,
     read_json_lines,
 )
-from supervisor.backups.restic_program import find_restic
+from supervisor.backups.restic_program import OLDEST_RESTIC, find_restic
 from supervisor.backups.staging import RESTORE_PURPOSE
 from supervisor.backups.worker.workspace import open_data_set
 from supervisor.client.local_root import ROOT
@@ -36,7 +36,6 @@ from supervisor.model.backups.tasks import FetchCopy, ServeCopies, TakeCopy, Tak
 from supervisor.model.settings import format_listen_address
 
 MOVE_DIR: Final = "move"
-OLDEST_RESTIC: Final = (0, 17)  # It has introduced `restore --overwrite`.
 
 
 def _open_own_repository(data: DataSet, key: str) -> Repository:

@@ -13,6 +13,7 @@ state in the group's rollout document, so a change needs no controller.
   returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
 - The step of a group that was not working is not cancelled, and never returns either.
 - A server keeps its second password, and so does not return, while a client keeps using that.
+  A new client does not count.
 - Whatever the edit removes is retained until all steps are done.
 - A change can have later *rounds*, as when a server drops a password that its clients have left.
   Each round is a change of its own, which begins once the previous one is done.
@@ -224,8 +225,10 @@ class StepProgress(Struct, frozen=True, kw_only=True):
 
     @property
     def keeps_target(self) -> bool:
-        """Whether the group has or gets the step's target, even if the change has failed."""
-        if self.state is StepState.STAYS or self.step.is_addition:
+        """Whether a group that has run before keeps the step's target after a failure."""
+        if self.step.is_addition:
+            return False  # The server's other clients may need its return.
+        if self.state is StepState.STAYS:
             return True
         is_under_way = self.state in (StepState.RUNNING, StepState.STARTING)
         return not self.step.may_return and (is_under_way or self.has_left_base)
@@ -299,7 +302,7 @@ class ChangeProgress(Struct, frozen=True):
         clients = {
             server: progress.step.group
             for progress in self.steps
-            if progress.keeps_target and not self.is_withdrawn(progress)
+            if progress.keeps_target
             for server in progress.step.servers
         }
 

@@ -172,6 +172,7 @@ class StagedAuthority(Struct, frozen=True, kw_only=True):
     version: int  # The version under which its account and certificates are stored.
     name: str  # As in the file's `certificates`.
     replaces: str  # The ID of the certificate authority from which the hosts switch.
+    replaces_declared: bool  # Whether a file has named that one. If not, a revert keeps it.
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):

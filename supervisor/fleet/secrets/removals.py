@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.host import Host
+from supervisor.certificates.core.documents import find_staged_version
 from supervisor.fleet.converger import Converger
 from supervisor.fleet.core import reports
 from supervisor.fleet.core.declaration import Declaration
@@ -135,6 +136,12 @@ class Removals:
         return {host.member_id: host for host in hosts}
 
 
+def _is_declared_certificate(key: str, declaration: Declaration) -> bool:
+    staged, version = declaration.staged_authority, find_staged_version(key)
+    is_unpublished = bool(version) and (staged is None or version != staged.version)
+    return is_certificate_secret(key) and not is_unpublished
+
+
 def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders:
     """Describe a group, without the values that a command has stored for its next revision."""
     locations = (location.partition(":") for location in declaration.secret_names)
@@ -144,7 +151,7 @@ def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders
     secrets = {
         key: secret
         for key, secret in facts.inspect_secrets(host, ServiceGroup.parse(group)).items()
-        if secret.is_used or is_certificate_secret(key) or key in declared
+        if secret.is_used or _is_declared_certificate(key, declaration) or key in declared
     }
     return GroupReaders(
         group=group,

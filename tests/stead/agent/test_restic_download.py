@@ -41,3 +41,25 @@ def test_a_failed_download_warns_and_is_repeated(root, monkeypatch, capsys):
     monkeypatch.setattr(tools, "provide_tool", unpack_tool)
     provide_restic(root)
     assert find_restic(root).read_text() == "downloaded"
+
+
+def test_a_brief_failure_costs_only_another_attempt(root, monkeypatch):
+    failures = [UnavailableError("conda-forge", "is unreachable")]
+
+    def download(*arguments):
+        if failures:
+            raise failures.pop()
+        return unpack_tool(*arguments)
+
+    monkeypatch.setattr(tools, "provide_tool", download)
+    monkeypatch.setattr("stead.agent.restic_download.RETRY_DELAY_S", 0)
+    provide_restic(root, attempts=2)
+    assert find_restic(root).read_text() == "downloaded"
+
+
+def test_an_old_restic_of_the_host_does_not_count(root, monkeypatch):
+    (program := root.path / "restic").write_text("#!/bin/sh\necho restic 0.14.0\n")
+    program.chmod(0o755)
+    monkeypatch.setattr(tools, "provide_tool", unpack_tool)
+    provide_restic(root)
+    assert find_restic(root, oldest=(0, 17)).read_text() == "downloaded"

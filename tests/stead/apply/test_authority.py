@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from stead.apply import executor
 from steadlib.errors import ConflictError, DeniedError, ServiceError, UnavailableError
 from supervisor.certificates import staging
 from supervisor.certificates.core import documents
@@ -217,6 +218,32 @@ def test_the_proxy_can_move_to_a_new_host_with_the_switch(site, monkeypatch):
     interrupt(site.fleet, monkeypatch, text, is_published=True)
 
     site.until_served(NEW, hosts=[h3])
+
+
+def test_a_listed_host_gets_the_proxy_although_the_revision_comes_late(site, monkeypatch):
+    h3 = add_host(site.fleet)
+    apply(site.fleet, write_file(OLD, idle=["h3"]), "--yes")
+    stage_configs = executor.stage_configs
+
+    def stage_late(*arguments):
+        site.fleet.wait(30)
+        stage_configs(*arguments)
+
+    monkeypatch.setattr(executor, "stage_configs", stage_late)
+    interrupt(site.fleet, monkeypatch, write_file(hosts=["h1", "h2", "h3"]), is_published=True)
+
+    site.until_served(NEW, hosts=[h3])
+
+
+def test_the_revert_of_a_failed_switch_keeps_an_authority_that_no_file_has_named(site):
+    apply(site.fleet, write_file(ca=""), "--yes")
+    by_hand = "https://other.test/directory"
+    run(site.host, "certificate", "authority", PROXY_GROUP, by_hand, "--agree-tos")
+    apply(site.fleet, write_file(release=BAD_RELEASE), "--yes", code=ServiceError.exit_code)
+
+    apply(site.fleet, write_file(ca=""), "--yes")
+
+    assert site.read_authority() == by_hand
 
 
 def test_a_switch_from_before_the_lock_is_staged_again(site, people):

@@ -55,7 +55,7 @@ def host(tmp_path, monkeypatch, aws, imds):
         (tmp_path / "bin" / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     monkeypatch.setattr("stead.cli.aws.bootstrap.SYSTEM", SystemPaths(tmp_path))
-    monkeypatch.setattr("stead.cli.aws.bootstrap.provide_restic", lambda _: None)
+    monkeypatch.setattr("stead.cli.aws.bootstrap.provide_restic", Mock())
     root = Root(tmp_path / "root")
     monkeypatch.setenv("STEAD_ROOT", str(root.path))
     yield root

@@ -192,3 +192,23 @@ def test_the_removals_name_each_service_and_all_keys_together():
     services = {"cache": RetainedService("", ())}
     change = replace(CHANGE, retained_services=services, retained_keys=("first", "second"))
     assert (CHANGE.list_removals(), change.list_removals()) == ([], ["cache", "origin_keys"])
+
+
+@pytest.mark.parametrize(
+    ("is_addition", "state"), [(False, StepState.STAYS), (True, StepState.DONE)]
+)
+def test_only_an_existing_client_keeps_its_server_from_returning(is_addition, state):
+    def build(group, step_state, **fields):
+        step = GroupStep(
+            id=group, group=group, stage=0, config=ConfigId(2), base_config=ConfigId(1), **fields
+        )
+        return StepProgress(step=step, state=step_state, has_left_base=True)
+
+    client = {"servers": ("db.default",), "may_return": False, "is_addition": is_addition}
+    steps = (
+        build("db.default", StepState.DONE),
+        build("worker.default", StepState.DONE, **client),
+        build("shop.default", StepState.FAILED),
+    )
+    progress = ChangeProgress(Change(id="1", revision=1), steps).hold_servers()
+    assert progress.steps[0].state is state
