@@ -72,14 +72,14 @@ def describe_authority(authority: str) -> str:
 
 
 def build_authority_request(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
-    """Return the request that sets a CA, or that stages it if the choice has a version."""
-    request = _build_setting(send, choice)
-    if choice.staged_version:
-        return StageAuthority(**asdict(request), version=choice.staged_version)
+    """Return the request that sets a CA, or that only stages it."""
+    request = _create_account(send, choice)
+    if choice.version:
+        return StageAuthority(**asdict(request), version=choice.version)
     return request
 
 
-def _build_setting(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
+def _create_account(send: SendRequest, choice: ChooseAuthority) -> SetAuthority:
     """Create the internal CA's key or an ACME account, encrypted for `choice.readers`."""
     group, readers = choice.group, ",".join(choice.readers)
     if choice.authority == INTERNAL_CA:

@@ -25,7 +25,7 @@ def is_sent_request(operation: Forward, fields: Fields) -> bool:
 
 def is_chosen_authority(choice: ChooseAuthority, fields: Fields) -> bool:
     """Return whether an agent asks to sign a choice. It has created the account by itself."""
-    request_type = StageAuthority if choice.staged_version else SetAuthority
+    request_type = StageAuthority if choice.version else SetAuthority
     expected = {
         "command": request_type.command_name(),
         "group": choice.group,

@@ -7,7 +7,7 @@ from stead.hosts.signing import may_sign
 from supervisor.certificates.core.documents import AUTHORITIES
 from supervisor.model.reverse_proxy import PROXY_GROUP
 
-CHOICE = ChooseAuthority(PROXY_GROUP, "letsencrypt", "", (), (), staged_version=1)
+CHOICE = ChooseAuthority(PROXY_GROUP, "letsencrypt", "", (), (), version=1)
 FIELDS = {
     "command": "certificate stage",
     "group": PROXY_GROUP,
