@@ -24,6 +24,7 @@ from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_access import BUCKET_ADVICE
 from stead.plan import placement
+from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.inputs import Inputs
 from steadlib.cli.console import warn
@@ -96,7 +97,7 @@ class BackupPreparation:
         ring: Ring,
         fleet: FleetWithBackups,
         state: RingState,
-        setup: placement.HostSetup,
+        setup: HostSetup,
         *,
         rotated_secrets: Sequence[str],
         is_dry_run: bool,

@@ -26,7 +26,7 @@ from stead.files.data_keys import BackupEntry
 from stead.files.fleet_file import FleetFile
 from stead.plan.backups import describe_transfers
 from stead.plan.fleet_plan import FleetPlan
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError, UnavailableError, joined, with_next
 from supervisor.fleet.messages import GetFleet

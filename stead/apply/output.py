@@ -9,8 +9,8 @@ from stead.apply.options import ApplyOptions
 from stead.apply.summary import describe_services, list_other_addresses
 from stead.files.fleet_file import FleetFile
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.host_setup import HostSetup
 from stead.plan.lines import RECORD_ACTION, PlanLine
-from stead.plan.placement import HostSetup
 from stead.plan.text import build_json_rows, show_plan_lines
 from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
 from steadlib.cli.invocation import describe_running_time

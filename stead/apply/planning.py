@@ -32,13 +32,16 @@ from stead.plan.certificates import choose_staged_authority, needs_certificates
 from stead.plan.configuration import build_drafts, describe_unowned_keys
 from stead.plan.declaring import build_declaration, declare_as_written, list_origin_keys
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import Completion, complete_file
 from stead.plan.lines import PlanLine, hide_placeholders
-from stead.plan.placement import HostSetup, Layout
+from stead.plan.placement import Layout
 from stead.plan.planner import LoginInputs, PlanInputs, build_plan
+from stead.plan.port_conflicts import build_removed_drafts
 from stead.plan.postgresql_versions import choose_plans, list_new_clients
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.versions import choose_secret_versions
+from stead.plan.starts_and_stops import plan_services
 from steadlib.errors import InputError, NotFoundError, with_next
 from supervisor.certificates.messages import CertificateList, ListCertificates
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
@@ -206,7 +209,7 @@ def check_declaration(
     drafts = build_drafts(fleet, state)  # Each has a group's new spec and configuration.
     verdicts = fetch_verdicts(
         ring,
-        ring_checks.build_removed_drafts(declaration, state) | drafts,
+        build_removed_drafts(declaration, state) | drafts,
         depot_url=declaration.depot_url,
         depot_authority=declaration.depot_authority,
         origin_keys=declaration.origin_keys,
@@ -271,4 +274,4 @@ def plan_new_ring(
         builds = [
             PlanLine("upload", name, f"{promotion.name} has its release") for name in fleet.plans
         ]
-    return [*builds, *map(hide_placeholders, placement.plan_services(declaration, state, {}))]
+    return [*builds, *map(hide_placeholders, plan_services(declaration, state, {}))]

@@ -19,9 +19,9 @@ from stead.files.refusals import refuse_all
 from stead.plan import placement, ring_checks
 from stead.plan.configuration import build_drafts
 from stead.plan.declaring import declare_as_written
+from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import complete_file
 from stead.plan.loopback import find_unreachable_listeners
-from stead.plan.placement import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.start_order import find_distant_dependencies
 from stead.plan.unknown_names import find_unmatched_names

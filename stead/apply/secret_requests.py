@@ -23,7 +23,7 @@ from stead.apply.ring import Ring
 from stead.apply.secret_sources import list_supplied_secrets, obtain_value
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import SecretKey
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.actions import (
     AddHosts,

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from stead.apply.packages.machines import BuildMachines
 from stead.apply.ring import Ring
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from stead.plan.plan_steps import LoginStep
 from stead.plan.ring_state import RingState
 

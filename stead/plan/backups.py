@@ -14,8 +14,9 @@ from stead.files.completed_fleet import CompletedFleet
 from stead.files.data_keys import format_location, format_schedule
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.lines import PlanLine, plan_risk
-from stead.plan.placement import find_successor, name_hosts, place_services
+from stead.plan.placement import name_hosts, place_services
 from stead.plan.ring_state import RingState
+from stead.plan.starts_and_stops import find_successor
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.base import clock

@@ -9,7 +9,8 @@ from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.alerts import find_withdrawn_webhook
 from stead.plan.configuration import build_scopes
-from stead.plan.placement import HostSetup, Layout, build_layout, list_pinned
+from stead.plan.host_setup import HostSetup
+from stead.plan.placement import Layout, build_layout, list_pinned
 from stead.plan.postgresql_versions import find_upgrade
 from stead.plan.present_secrets import declare_versions
 from stead.plan.records import NO_RECORDS, Records

@@ -32,9 +32,10 @@ from hart.toml import loads
 from stead.files.fleet_file import FleetFile
 from stead.plan.configuration import list_secret_keys, read_config
 from stead.plan.lines import PlanLine
-from stead.plan.placement import find_last_authors, name_hosts, place_services
+from stead.plan.placement import name_hosts, place_services
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.overlaps import Overlaps
+from stead.plan.starts_and_stops import find_last_authors
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.comparison import Standing, is_same_config
 from supervisor.fleet.core.declaration import Declaration, parse_spec

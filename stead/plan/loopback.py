@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_network
 
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.placement import name_hosts, place_services
-from stead.plan.ring_checks import find_listener
+from stead.plan.port_conflicts import find_listener
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError
 from steadlib.listing import summarize_names

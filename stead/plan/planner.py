@@ -16,24 +16,27 @@ from msgspec.structs import replace
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import UNBUILT_VERSION
-from stead.plan import leaving_hosts, network_plan, placement, plan_steps
+from stead.plan import leaving_hosts, network_plan, plan_steps
 from stead.plan.backups import check_renames, plan_data, plan_data_risks
 from stead.plan.certificates import plan_certificates
 from stead.plan.electors import ElectorPlan, plan_electors
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.fleet_setting_changes import plan_settings
 from stead.plan.groups import GroupPlan, add_rounds, plan_groups
+from stead.plan.host_changes import list_host_findings, plan_hosts, suggest_members
+from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine, plan_risk
-from stead.plan.placement import HostSetup
 from stead.plan.plan_steps import PublishRevision, ShownStep, Step
+from stead.plan.port_conflicts import find_successors
 from stead.plan.postgresql_versions import plan_upgrades
 from stead.plan.restoration import plan_restorations
 from stead.plan.revision_causes import plan_other_causes
-from stead.plan.ring_checks import find_successors
 from stead.plan.ring_state import RingState
 from stead.plan.running_services import list_running
 from stead.plan.secrets.inputs import Inputs
 from stead.plan.secrets.overlaps import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
+from stead.plan.starts_and_stops import plan_inherited_stops, plan_services
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
 from supervisor.fleet.core.declaration import Declaration
@@ -107,7 +110,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         last_steps=(*removals, *last_logins),
     )
     unchecked = _warn_about_unchecked_groups(inputs)
-    findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
+    findings = sorted([*list_host_findings(new, state), *groups.findings])
     return FleetPlan(
         state=state,
         steps=steps,
@@ -118,7 +121,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         drift=(*describe(findings), *secrets.drift, *electors.drift),
         unmet=(*secrets.drift, *electors.drift),
         notes=(
-            *placement.suggest_members(new, state),
+            *suggest_members(new, state),
             *secrets.notes,
             *electors.notes,
             *unchecked,
@@ -185,16 +188,16 @@ def _plan_publication(
     is_taken_over = bool(list_running(fleet, state))
     return PublishRevision(
         host_lines=(
-            *placement.plan_settings(state.fleet.declaration, new),
+            *plan_settings(state.fleet.declaration, new),
             *network_plan.plan_turning_off(new, state),
-            *placement.plan_hosts(fleet, new, state, inputs.setup),
+            *plan_hosts(fleet, new, state, inputs.setup),
         ),
         service_lines=(
             *secrets.returns,
             *groups.lines,
             *electors.lines,
-            *placement.plan_inherited_stops(new, state, groups.inherited_removals),
-            *placement.plan_services(new, state, successors, is_taken_over=is_taken_over),
+            *plan_inherited_stops(new, state, groups.inherited_removals),
+            *plan_services(new, state, successors, is_taken_over=is_taken_over),
             *plan_data(fleet, new, state),
             *plan_upgrades(fleet, new, state),
         ),

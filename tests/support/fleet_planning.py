@@ -3,8 +3,9 @@
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
 from stead.files.refusals import refuse_all
+from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import Completion, complete_file
-from stead.plan.placement import HostSetup, build_layout
+from stead.plan.placement import build_layout
 from stead.plan.ring_state import RingState
 from supervisor.fleet.messages import FleetHost, FleetState
 from supervisor.fleet.planning_messages import RingFacts

@@ -31,8 +31,8 @@ from stead.plan.backups import (
     list_single_copies,
     refuse_unprotected_data,
 )
+from stead.plan.host_setup import HostSetup, OwnStack
 from stead.plan.lines import PlanLine
-from stead.plan.placement import HostSetup, OwnStack
 from stead.plan.ring_state import RingState
 from stead.plan.text import build_json_rows, show_plan_lines
 from stead.targets.aws import hosts, stack_lines

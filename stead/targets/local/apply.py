@@ -19,8 +19,8 @@ from stead.apply.planning import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine
-from stead.plan.placement import HostSetup
 from stead.targets.local.machine import LocalMachine
 from supervisor.model.messages.ring import GetRingStatus
 

@@ -22,8 +22,8 @@ from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
 from stead.hosts.operations import ChooseAuthority
+from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine
-from stead.plan.placement import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.text import show_plan_lines
 from stead.targets.cloud import RingKeyCopy

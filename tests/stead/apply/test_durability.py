@@ -11,7 +11,7 @@ from stead.apply.packages.sources import read_sources
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
 from stead.plan.declaring import declare_as_written
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Build

@@ -14,8 +14,8 @@ from stead.apply.packages.sources import read_sources
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident, parse_fleet_file
 from stead.plan.declaring import declare_as_written
+from stead.plan.host_setup import HostSetup
 from stead.plan.implied.standbys import ONE_STANDBY, SETTING, SYNCHRONOUS_KEY
-from stead.plan.placement import HostSetup
 from stead.plan.records import Records
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError

@@ -12,7 +12,7 @@ from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file, read_document
 from stead.files.plan_source import list_shipped_plans
 from stead.plan.declaring import declare_as_written
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError, LimitError, PlanError, SteadError
 from supervisor.fleet.core.comparison import is_same_config

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stead.apply.target import Target
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.fleet_view import read_view
 from supervisor.health import listeners, status

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stead.plan.declaring import declare_as_written
 from stead.plan.groups import plan_groups
-from stead.plan.placement import HostSetup
+from stead.plan.host_setup import HostSetup
 from supervisor.fleet.core.comparison import Standing
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.outcome import Finding, Kind

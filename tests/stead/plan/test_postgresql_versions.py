@@ -4,8 +4,8 @@ import pytest
 
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan import placement
 from stead.plan.declaring import declare_as_written
+from stead.plan.host_setup import HostSetup
 from stead.plan.postgresql_versions import choose_plans, plan_upgrades
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration
@@ -23,7 +23,7 @@ def build_inputs(plan, running="", *, serving=("h1",), **tables):
 
 
 def list_upgrades(fleet, state):
-    declaration = declare_as_written(fleet, state, placement.HostSetup())
+    declaration = declare_as_written(fleet, state, HostSetup())
     return list(plan_upgrades(fleet, declaration, state)), declaration.data.get("db")
 
 

@@ -1,0 +1,32 @@
+"""What a target has learned while it brought up a fleet's hosts, before the ring is planned."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from stead.plan.lines import PlanLine
+from steadlib.errors import SteadError
+
+
+class OwnStack(Struct, frozen=True, kw_only=True):
+    """What the stacks of `stead apply` on AWS provide for backups."""
+
+    backup_key: str  # A dry run does not get it.
+    uses_instance_roles: bool  # Whether the hosts need no credentials for the backup location.
+
+
+class HostSetup(Struct, frozen=True, kw_only=True):
+    """What has been learned about the hosts over SSH."""
+
+    member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
+    hostnames: Mapping[str, str] = {}  # Likewise, the names that they have or will have.
+    depot_url: str = ""
+    depot_authority: str = ""
+    depot_host: str = ""  # The host that runs the depot, if the file does not choose one.
+    lines: tuple[PlanLine, ...] = ()  # These have been shown, and run unless this is a dry run.
+    failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.
+    stack: OwnStack | None = None
+    balancer_url: str = ""  # That of the load balancer in this stack.
+    drift: tuple[str, ...] = ()  # What a dry run has found wrong with this stack's resources.
