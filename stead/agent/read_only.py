@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.agent import control
+from stead.agent import request_forwarding
 from stead.agent.channel import Channel
 from stead.hosts.operations import Forward
 from steadlib.errors import DeniedError
@@ -40,7 +40,7 @@ def forward_query(request: Forward, channel: Channel) -> object:
         raise DeniedError(request.command[:40], "is not allowed for a login that may only plan")
     if request.command == CheckGroups.command_name():  # Its drafts can refer to secrets.
         request = replace(request, fields={**request.fields, "unprivileged": True})
-    return control.forward(request, channel)
+    return request_forwarding.forward(request, channel)
 
 
-OPERATIONS = (forward_query, control.accept_signing)
+OPERATIONS = (forward_query, request_forwarding.accept_signing)

@@ -14,8 +14,8 @@ from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.source.cache import SourceCache
 from hart.root import Root
 from hart.target import host_target
+from stead.agent.builds_and_transfers import drain
 from stead.agent.channel import Channel
-from stead.agent.commands import drain
 from stead.hosts.operations import (
     HasImage,
     ListMissingSources,

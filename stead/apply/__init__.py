@@ -1,4 +1,4 @@
 """Gather what a plan depends on, have it confirmed, execute it, wait, and check the outcome.
 
-outline.py is the entry point.
+main_flow.py is the entry point.
 """

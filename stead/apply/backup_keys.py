@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hmac
 
-from stead.files.data_keys import PLACE_SUFFIX
+from stead.files.backup_and_data_settings import PLACE_SUFFIX
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.hosts.local_backup_keys import (
     KEY_VARIABLE,

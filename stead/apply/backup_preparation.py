@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from stead.apply import backup_keys
 from stead.apply.backup_access import obtain_access
 from stead.apply.ring import Ring
+from stead.files.backup_and_data_settings import ACCESS_SECRET
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
-from stead.files.data_keys import ACCESS_SECRET
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_access import BUCKET_ADVICE

@@ -15,7 +15,7 @@ from stead.apply.group_validation import stage_configs
 from stead.apply.options import ApplyOptions
 from stead.apply.progress_log import ProgressLog
 from stead.apply.secret_requests import SecretRunner
-from stead.apply.takeover import take_over
+from stead.apply.service_adoption import take_over
 from stead.apply.target import Target
 from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from stead.apply.checked_status import NO_VERDICT, add_visits, lacks_verdict
+from stead.apply.external_status_checks import NO_VERDICT, add_visits, lacks_verdict
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
 from stead.hosts.site_settings import DEFAULT_AUTHORITY

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from stead.apply.commits import Clone
+from stead.apply.outdated_checkout import Clone
 from stead.apply.packages.releases import BuildOptions
 
 

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from stead.apply.packages.machines import BuildMachines
+from stead.apply.packages.build_machines import BuildMachines
 from stead.apply.ring import Ring
 from stead.plan.host_setup import HostSetup
 from stead.plan.plan_steps import LoginStep

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from stead.aws.template.fleet import RING_NAME, Fleet
+from stead.aws.template.options import RING_NAME, Fleet
 from stead.files.aws_roles import AwsRole
 from stead.files.fleet_file import FleetFile
 from steadlib.cli.console import warn

@@ -15,7 +15,7 @@ from hart.metafiles import Metadata
 from hart.package import read_artifact
 from hart.root import Root
 from hart.target import Target
-from stead.aws.template.fleet import IMAGES, Fleet
+from stead.aws.template.options import IMAGES, Fleet
 from steadlib.cli.console import warn
 from steadlib.errors import SteadError, UsageError
 

@@ -13,7 +13,7 @@ from stead.cli.fleet_commands import (
 )
 from stead.cli.project_commands import parse_project_command
 from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE
-from stead.files.selector import Selector, has_project, repeat_in_hints
+from stead.files.env_option import Selector, has_project, repeat_in_hints
 from steadlib.cli.console import warn
 from steadlib.cli.invocation import Invocation
 from steadlib.errors import SteadError, UsageError

@@ -17,7 +17,7 @@ import click
 
 from stead.cli import index
 from stead.cli.groups import GROUPS
-from stead.targets.aws.core.policies import Names, build_caller_policy, build_stack_policy
+from stead.targets.aws.core.caller_policies import Names, build_caller_policy, build_stack_policy
 from steadlib.about import PACKAGE_DIRS
 from steadlib.cli.declare import Command, IndexEntry, Section
 from supervisor.features.clouds.aws.permissions import load_permissions

@@ -20,6 +20,7 @@ from enum import Enum, auto
 from msgspec.structs import replace
 
 from stead.environments import DEFAULT_SUPERVISOR_DIR, PRODUCTION, TARGET_VARIABLES
+from stead.files.env_option import Selector, repeat_in_hints
 from stead.files.environment_tables import select_environment
 from stead.files.fleet_file import (
     LOCAL_HOST,
@@ -29,7 +30,6 @@ from stead.files.fleet_file import (
     parse_hosts,
     read_document,
 )
-from stead.files.selector import Selector, repeat_in_hints
 from steadlib.errors import FormatError, NotFoundError, SteadError
 from steadlib.fields import Fields
 

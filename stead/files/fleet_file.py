@@ -38,7 +38,7 @@ from stead.files.aws_roles import (
     parse_aws_role,
     parse_aws_settings,
 )
-from stead.files.data_keys import (
+from stead.files.backup_and_data_settings import (
     BACKUP_KEYS,
     DATA_KEYS,
     BackupEntry,
@@ -46,11 +46,11 @@ from stead.files.data_keys import (
     parse_backups,
     parse_data,
 )
+from stead.files.combined_errors import refuse_all
 from stead.files.environment_tables import select_environment
 from stead.files.inherited_addresses import KeyPath, list_inherited_addresses
 from stead.files.plan_source import PlanSource, parse_plan
-from stead.files.reboot_keys import REBOOT_KEYS, parse_reboots
-from stead.files.refusals import refuse_all
+from stead.files.reboot_settings import REBOOT_KEYS, parse_reboots
 from stead.files.sites import (
     SITE_KEYS,
     SiteEntry,
@@ -174,7 +174,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     has_public_packages: bool = False  # Whether anyone may download builds from an outside depot.
     origin_keys: tuple[str, ...]  # The texts of the keys.
     users: tuple[str, ...]
-    isolate: bool | None = None  # plan/protection.py has the defaults of these two.
+    isolate: bool | None = None  # plan/isolation_defaults.py has the defaults of these two.
     private_network: bool | None = None
     certificates: str = ""  # The certificate authority (CA), if the file names one.
     trusted_cas: str = ""  # The certificates that verify the server of that CA.

@@ -24,6 +24,7 @@ from stead.files.fleet_file import FleetFile
 from stead.hosts.authority_change import UNTRUSTED_AUTHORITIES, find_affected_names
 from stead.hosts.operations import ChooseAuthority
 from stead.hosts.site_settings import DEFAULT_AUTHORITY, NO_AUTHORITY
+from stead.plan.files_from_backup import plan_restorations
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
 from stead.plan.plan_steps import (
@@ -33,7 +34,6 @@ from stead.plan.plan_steps import (
     ShareCertificate,
     StageCertificateAuthority,
 )
-from stead.plan.restoration import plan_restorations
 from stead.plan.secrets.inputs import Inputs, list_access
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import (

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from hart.keys.format import parse_key
-from stead.files.reboot_keys import list_reboot_settings
+from stead.files.reboot_settings import list_reboot_settings
 from stead.plan.lines import PlanLine
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import (

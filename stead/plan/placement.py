@@ -1,7 +1,7 @@
 """Place a fleet file's services on its hosts, and plan the changes to both.
 
 The *declaration* is the file as the ring stores it. `state.fleet.declaration` is the published one
-(`old`), and declaring.py builds the next one (`new`). Each `plan_*` function compares the two, and
+(`old`), and declaration.py builds the next one (`new`). Each `plan_*` function compares the two, and
 yields the lines that `stead apply` shows. A host has three names:
 
     key         its line in [hosts], such as `root@web1` or `web1`
@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from stead.files.fleet_file import FleetFile, ServiceEntry
 from stead.plan.host_setup import HostSetup
-from stead.plan.protection import choose_protection
+from stead.plan.isolation_defaults import choose_protection
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import (

@@ -17,24 +17,24 @@ from msgspec.structs import replace
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import UNBUILT_VERSION
 from stead.plan import leaving_hosts, network_plan, plan_steps
-from stead.plan.backups import check_renames, plan_data, plan_data_risks
+from stead.plan.adoptable_services import list_running
 from stead.plan.certificates import plan_certificates
+from stead.plan.data_and_backups import check_renames, plan_data, plan_data_risks
 from stead.plan.electors import ElectorPlan, plan_electors
+from stead.plan.files_from_backup import plan_restorations
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.fleet_setting_changes import plan_settings
-from stead.plan.groups import GroupPlan, add_rounds, plan_groups
+from stead.plan.group_changes import GroupPlan, add_rounds, plan_groups
 from stead.plan.host_changes import list_host_findings, plan_hosts, suggest_members
 from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.plan_steps import PublishRevision, ShownStep, Step
 from stead.plan.port_conflicts import find_successors
 from stead.plan.postgresql_versions import plan_upgrades
-from stead.plan.restoration import plan_restorations
 from stead.plan.revision_causes import plan_other_causes
 from stead.plan.ring_state import RingState
-from stead.plan.running_services import list_running
 from stead.plan.secrets.inputs import Inputs
-from stead.plan.secrets.overlaps import plan_overlaps
+from stead.plan.secrets.password_overlap import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
 from stead.plan.starts_and_stops import plan_inherited_stops, plan_services
 from steadlib.listing import summarize_names

@@ -38,7 +38,7 @@ def plan_services(
     *,
     is_taken_over: bool = False,
 ) -> Iterator[PlanLine]:
-    """Yield the lines that load and unload services. groups.py plans their other changes.
+    """Yield the lines that load and unload services. group_changes.py plans their other changes.
 
     `is_taken_over` says that the loaded services are adopted first, whatever their settings.
     """

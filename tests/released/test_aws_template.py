@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from stead.aws.template.changes import Effect
+from stead.aws.template.change_set_effects import Effect
 from stead.targets.aws.account import Account
-from stead.targets.aws.stacks import open_change_set
+from stead.targets.aws.cloudformation import open_change_set
 from tests.stead.targets.aws.files import parse
 from tests.support import forked
 from tests.support.aws.account.fixtures import account, aws, aws_proxy

@@ -1,8 +1,8 @@
 """Build the inputs of the planner of `stead apply`: a file, and a ring with one host."""
 
+from stead.files.combined_errors import refuse_all
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
-from stead.files.refusals import refuse_all
 from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import Completion, complete_file
 from stead.plan.placement import build_layout

@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.apply.outside import rules
-from stead.apply.outside.rules import Response
+from stead.apply.outside import response_rules
+from stead.apply.outside.response_rules import Response
 from stead.hosts import visitor
 from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
@@ -56,7 +56,7 @@ def visit_balancer(url: str) -> Verdict:
     name = parts.hostname or ""
     if error := visitor.try_connection(name, parts.port or visitor.PORTS[parts.scheme]):
         is_certain = not visitor.needs_proxy(name)
-        objection = rules.report_closed_balancer(url, error, is_certain=is_certain)
+        objection = response_rules.report_closed_balancer(url, error, is_certain=is_certain)
     return _judge({Requirement(Need.VISIT, topic=url): objection})
 
 
@@ -144,7 +144,7 @@ class Visits:
         addresses = visitor.resolve(site.domain)
         if not addresses:
             is_certain = not visitor.needs_proxy(site.domain)
-            objection = rules.report_unresolved(site, is_certain=is_certain)
+            objection = response_rules.report_unresolved(site, is_certain=is_certain)
             return {} if is_reserved else {requirement: objection}
         routes = (self._routes[host] for host in site.hosts if host in self._routes)
         covered = {address for route in routes for address in route.addresses}
@@ -170,7 +170,7 @@ class Visits:
         hosts = (entrances.hosts[label] for label in site.hosts)
         is_own = any(address in (host.address, *host.other_addresses) for host in hosts)
         is_certain = not (site.is_restricted or visitor.needs_proxy(site.domain))
-        return rules.judge_dns_response(
+        return response_rules.judge_dns_response(
             site,
             address,
             response,
@@ -208,7 +208,7 @@ class Visits:
                 results[requirement] = None  # It has no name to request.
             elif closed is None:
                 response = request(self._routes[host].name, self._build_url(site))
-                results[requirement] = rules.judge_host_response(site, host, response)
+                results[requirement] = response_rules.judge_host_response(site, host, response)
             elif site.domain not in fronted or self._is_in_dns(site, host):
                 results[requirement] = closed
         for port in entrances.ports:
@@ -228,11 +228,11 @@ class Visits:
     def _try_port(self, host: str, port: int, *, is_certain: bool) -> Observation | None:
         route = self._routes[host]
         if not route.name:
-            return rules.report_no_route(host)
+            return response_rules.report_no_route(host)
         if error := visitor.try_connection(route.name, port):
             error += f" at the private address {route.name}" if route.is_private else ""
             is_certain = is_certain and not route.is_private
-            return rules.report_closed_port(host, port, error, is_certain=is_certain)
+            return response_rules.report_closed_port(host, port, error, is_certain=is_certain)
         return None
 
 

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from builder.execution.faults import Fault
 from hart.keys.format import parse_key
-from stead.apply.packages.machines import Archives, BuildMachines
+from stead.apply.packages.build_machines import Archives, BuildMachines
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.hosts.build import Builder
@@ -28,7 +28,7 @@ from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
-from stead.plan.records import DeployerKey
+from stead.plan.build_records import DeployerKey
 from supervisor.fleet.core.state import HostSystem
 
 SSH_ADVICE: Final = 'set builder = "{login}" in [fleet]'

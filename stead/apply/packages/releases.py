@@ -4,11 +4,11 @@ For each plan, the first of these applies:
 
 1. The command names the release, as a rollback does.
 2. Another environment has built the same sources, and the command promotes from it.
-3. The fleet has built the same sources (see plan/records.py), and the depot, a host or a
+3. The fleet has built the same sources (see plan/build_records.py), and the depot, a host or a
    backup has them.
 4. The plan is built.
 
-A running PostgreSQL keeps its collation library in each case (see collation.py).
+A running PostgreSQL keeps its collation library in each case (see postgresql_collation.py).
 
 Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
 A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
@@ -29,28 +29,31 @@ from msgspec.structs import replace
 from builder.execution.faults import Fault
 from hart.ident import Ident
 from hart.target import host_target
-from stead.apply.packages.collation import (
+from stead.apply.packages.build_machines import BuildMachines, HostAccess
+from stead.apply.packages.postgresql_collation import (
     Server,
     build_change_error,
     fetch_collation,
     find_server,
     list_holds,
 )
-from stead.apply.packages.machines import BuildMachines, HostAccess
 from stead.apply.ring import Ring
+from stead.files.combined_errors import refuse_all
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident
-from stead.files.refusals import refuse_all
-from stead.plan.implied.durability import needs_durable_release
-from stead.plan.implied.standbys import needs_synchronous_release, refuse_asynchronous_promotion
-from stead.plan.lines import PlanLine
-from stead.plan.records import (
+from stead.plan.build_records import (
     DeployerKey,
     Records,
     add_saved_records,
     read_records,
     update_records,
 )
+from stead.plan.implied.postgresql_standbys import (
+    needs_synchronous_release,
+    refuse_asynchronous_promotion,
+)
+from stead.plan.implied.redis_durability import needs_durable_release
+from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
@@ -62,7 +65,7 @@ from supervisor.fleet.core.state import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
 
 if TYPE_CHECKING:
-    from stead.apply.packages.sources import Sources
+    from stead.apply.packages.source_hash import Sources
 
 
 class Promotion(NamedTuple):
@@ -203,7 +206,9 @@ class ReleaseFinder:
         shell_plans = [name for name, item in self._sources.items() if item.is_built_in_place]
         if not shell_plans or not {Fault.PLAN_MISTAKES, "all"}.isdisjoint(self._options.accepted):
             return
-        from stead.apply.packages.hook_values import find_altered_values  # This loads the builder.
+        from stead.apply.packages.hook_quoting_check import (
+            find_altered_values,  # This loads the builder.
+        )
 
         for name in shell_plans:
             yield from find_altered_values(self._fleet, name, self._choose_target(name))
@@ -232,7 +237,9 @@ class ReleaseFinder:
         return self._sources[name]
 
     def _hash_sources(self, name: str) -> Sources:
-        from stead.apply.packages.sources import read_sources  # This loads a part of the builder.
+        from stead.apply.packages.source_hash import (
+            read_sources,  # This loads a part of the builder.
+        )
 
         fleet, target = self._fleet, self._choose_target(name)
         return read_sources(fleet.plans[name], fleet.origin, target, fleet.list_own_paths())
@@ -421,13 +428,16 @@ class ReleaseFinder:
         )
         if self._is_dry_run:
             return None
-        from stead.apply.packages import building, visibility  # Most commands build nothing.
+        from stead.apply.packages import (
+            building,  # Most commands build nothing.
+            public_depot_check,  # Most commands build nothing.
+        )
 
         self._machines.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
         if self._machines.own_depot is None and not fleet.plans[name].is_shipped:
             previous = self._state.fleet.declaration.list_built_releases().get(name)
-            visibility.refuse_public_upload(fleet, previous, target)
+            public_depot_check.refuse_public_upload(fleet, previous, target)
         job = building.BuildJob(
             fleet, self._machines, name, target, self._systems[name], held_packages
         )

@@ -25,7 +25,7 @@ from stead.aws.doctor.core.permission_probes import (
     find_ring_target_group,
 )
 from stead.aws.doctor.core.ring_rules import find_blocked_hosts, parse_ring_hosts
-from stead.aws.template.fleet import RING_TAG
+from stead.aws.template.options import RING_TAG
 from steadlib.clouds.aws.client import Aws
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.base import clock

@@ -10,10 +10,10 @@ from dataclasses import replace
 from typing import Final
 
 from stead.aws.template.elements import Resource, ResourceAttributes, attribute, ref, resource
-from stead.aws.template.fleet import HEALTH_PORT, Fleet, build_tags
 from stead.aws.template.hosts import build_listener
 from stead.aws.template.network import get_vpc_id, list_subnet_ids
-from stead.aws.template.settings import StackSettings
+from stead.aws.template.options import HEALTH_PORT, Fleet, build_tags
+from stead.aws.template.stack_record import StackSettings
 
 # The time for in-flight requests to finish when a host leaves the target group.
 DRAIN_S: Final = 60

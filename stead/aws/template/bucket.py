@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from stead.aws.template.elements import Resource, attribute, ref, resource
-from stead.aws.template.fleet import Fleet, build_tags
+from stead.aws.template.options import Fleet, build_tags
 
 OLD_VERSION_DAYS: Final = 30  # A deleted or replaced object can be restored for this long.
 UPLOAD_DAYS: Final = 1  # After this time, the parts of an interrupted upload are deleted.

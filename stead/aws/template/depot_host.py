@@ -14,7 +14,7 @@ from hashlib import sha256
 from typing import Final
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
-from stead.aws.template.archive import build_archive_statements
+from stead.aws.template.archive_install import build_archive_statements
 from stead.aws.template.depot_storage import (
     build_database,
     build_depot_bucket,
@@ -31,8 +31,14 @@ from stead.aws.template.elements import (
     resource,
 )
 from stead.aws.template.endpoints import build_s3_endpoint
-from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, Fleet, build_tags
 from stead.aws.template.hosts import build_listener, build_metadata_options, build_root_disk
+from stead.aws.template.iam_roles import (
+    Permissions,
+    build_attachment_scope,
+    build_role,
+    build_session_manager_statements,
+    build_wheel_statements,
+)
 from stead.aws.template.network import (
     PUBLIC_SUBNETS,
     build_ingress_rule,
@@ -40,13 +46,7 @@ from stead.aws.template.network import (
     get_vpc_id,
     list_subnet_ids,
 )
-from stead.aws.template.roles import (
-    Permissions,
-    build_attachment_scope,
-    build_role,
-    build_session_manager_statements,
-    build_wheel_statements,
-)
+from stead.aws.template.options import DEFAULT_INSTANCE_TYPES, Fleet, build_tags
 from stead.aws.template.user_data import encode_user_data
 from stead.aws.template.volumes import DEPOT_GIB, build_volume
 

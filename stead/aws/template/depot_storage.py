@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from stead.aws.template.bucket import build_retained_bucket
 from stead.aws.template.elements import IamScope, Parameter, Resource, attribute, ref, resource
-from stead.aws.template.fleet import Fleet, build_tags
+from stead.aws.template.iam_roles import build_parameter_scope
 from stead.aws.template.network import build_ingress_rule, build_security_group, select_zone
-from stead.aws.template.roles import build_parameter_scope
+from stead.aws.template.options import Fleet, build_tags
 
 # The availability zone index and the CIDR range of each subnet.
 PRIVATE_SUBNETS: Final = {

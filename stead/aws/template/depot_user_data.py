@@ -14,7 +14,7 @@ from stead.aws.template.depot_storage import (
     get_secrets_key_parameter,
     render_serve_options,
 )
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.aws.template.user_data import (
     INSTALL_DIR,
     build_cloud_config,

@@ -7,8 +7,8 @@ from hashlib import sha256
 from typing import Final
 
 from stead.aws.template.elements import Resource, attribute, resource
-from stead.aws.template.fleet import Fleet, build_tags
-from stead.aws.template.settings import Domain
+from stead.aws.template.options import Fleet, build_tags
+from stead.aws.template.stack_record import Domain
 
 COMMON_NAME_MAX: Final = 64
 

@@ -7,7 +7,6 @@ fleet's options require. The S3 endpoint is free.
 from __future__ import annotations
 
 from stead.aws.template.elements import Resource, attribute, ref, resource
-from stead.aws.template.fleet import Fleet
 from stead.aws.template.network import (
     VPC_CIDR,
     build_ingress_rule,
@@ -16,6 +15,7 @@ from stead.aws.template.network import (
     list_host_subnet_ids,
     list_route_tables,
 )
+from stead.aws.template.options import Fleet
 
 
 def list_required_services(fleet: Fleet) -> list[str]:

@@ -11,16 +11,16 @@ from typing import Any, Final
 
 from stead.aws.template.elements import Parameter, Resource, Value, attribute, ref, resource
 from stead.aws.template.endpoints import build_interface_endpoints, build_s3_endpoint
-from stead.aws.template.fleet import (
+from stead.aws.template.network import list_egress_resources, list_host_subnet_ids
+from stead.aws.template.options import (
     DEFAULT_INSTANCE_TYPES,
     LAUNCH_HOOK,
     TERMINATE_HOOK,
     Fleet,
     build_tags,
 )
-from stead.aws.template.network import list_egress_resources, list_host_subnet_ids
-from stead.aws.template.role_network import ROLE_GROUP
-from stead.aws.template.settings import SETTINGS_TAG, USER_TAG
+from stead.aws.template.role_security_groups import ROLE_GROUP
+from stead.aws.template.stack_record import SETTINGS_TAG, USER_TAG
 from stead.aws.template.user_data import encode_user_data, render_host_user_data
 from stead.aws.template.volumes import build_role_volumes
 from stead.files.aws_roles import DEFAULT_HOSTS

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.aws.template.archive import (
+from stead.aws.template.archive_install import (
     INSTALL_NFTABLES,
     build_archive_statements,
     render_archive_install,
@@ -28,9 +28,9 @@ from stead.aws.template.elements import (
     ref,
     resource,
 )
-from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, PARAMETER_PREFIX, SHELL_SAFE, Fleet
 from stead.aws.template.hosts import build_root_disk
-from stead.aws.template.roles import build_role
+from stead.aws.template.iam_roles import build_role
+from stead.aws.template.options import DEFAULT_INSTANCE_TYPES, PARAMETER_PREFIX, SHELL_SAFE, Fleet
 from stead.aws.template.user_data import INSTALL_DIR
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError, UsageError

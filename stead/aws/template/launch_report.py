@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from stead.aws.template.fleet import LAUNCH_HOOK, PARAMETER_PREFIX, Fleet
+from stead.aws.template.options import LAUNCH_HOOK, PARAMETER_PREFIX, Fleet
 
 LAUNCH_SCRIPT: Final = "/usr/local/sbin/stead-launch"
 LAUNCH_UNIT: Final = "/etc/systemd/system/stead-launch.service"

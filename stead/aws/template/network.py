@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
 from stead.aws.template.elements import Resource, Value, attribute, ref, resource
-from stead.aws.template.fleet import Fleet, build_tags
+from stead.aws.template.options import Fleet, build_tags
 from supervisor.gossip.discovery.source import DEFAULT_PORT as RING_PORT
 
 VPC_CIDR: Final = "10.64.0.0/16"
@@ -244,7 +244,7 @@ def build_security_groups(fleet: Fleet) -> dict[str, Resource]:
 
     The port on which the hosts form their ring is open between hosts. The application's port is
     open to the load balancer, and the port of the depot to the hosts. In a stack of `stead apply`,
-    role_network.py has the rules for services.
+    role_security_groups.py has the rules for services.
     """
     host_rules: list[dict[str, object]] = []
     resources: dict[str, Resource] = {}

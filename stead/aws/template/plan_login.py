@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from stead.aws.template.elements import Resource, resource
-from stead.aws.template.fleet import Fleet, build_tags
-from stead.aws.template.settings import name_login_document
+from stead.aws.template.options import Fleet, build_tags
+from stead.aws.template.stack_record import name_login_document
 
 PLAN_USER: Final = "stead-plan"
 SSH_DOCUMENT: Final = "AWS-StartSSHSession"  # All other logins use this one, for any port.

@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from hart.toml import dumps, loads
 from stead.aws.template.elements import Output, Resource, Value, attribute, resource
-from stead.aws.template.fleet import POLICY_ARN, Fleet
+from stead.aws.template.options import POLICY_ARN, Fleet
 from steadlib.errors import UsageError
 from supervisor.model.spec.publication import ANY_SOURCE, Publication
 from supervisor.model.spec.spec import ServiceSpec

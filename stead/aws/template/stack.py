@@ -8,25 +8,25 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from stead.aws.template import depot_storage
-from stead.aws.template.archive import build_archive_statements
+from stead.aws.template.archive_install import build_archive_statements
 from stead.aws.template.balancer import build_balancer_resources
 from stead.aws.template.bucket import build_retained_bucket
 from stead.aws.template.depot_host import build_depot_parameters, build_depot_resources
 from stead.aws.template.domains import build_domain_resources
 from stead.aws.template.elements import Output, Resource, Template, ref
 from stead.aws.template.endpoints import build_interface_endpoints, build_s3_endpoint
-from stead.aws.template.fleet import Fleet
 from stead.aws.template.hosts import build_conditions, build_host_parameters, build_host_resources
-from stead.aws.template.network import build_network_resources, build_security_groups
-from stead.aws.template.plan_login import build_login_document
-from stead.aws.template.role_network import build_role_network
-from stead.aws.template.roles import (
+from stead.aws.template.iam_roles import (
     Permissions,
     build_host_statements,
     build_role,
     build_session_manager_statements,
     build_wheel_statements,
 )
+from stead.aws.template.network import build_network_resources, build_security_groups
+from stead.aws.template.options import Fleet
+from stead.aws.template.plan_login import build_login_document
+from stead.aws.template.role_security_groups import build_role_network
 from stead.aws.template.service_roles import build_service_role_outputs, build_service_roles
 from stead.aws.template.volumes import build_role_volumes
 

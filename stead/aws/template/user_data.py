@@ -9,20 +9,20 @@ from __future__ import annotations
 
 from typing import Final, TypedDict
 
-from stead.aws.template.archive import (
+from stead.aws.template.archive_install import (
     INSTALL_NFTABLES,
     RETRY_FUNCTION,
     render_archive_install,
     render_archive_python_path,
 )
 from stead.aws.template.elements import Value
-from stead.aws.template.fleet import HEALTH_PORT, RING_TAG, Fleet
 from stead.aws.template.launch_report import (
     LAUNCH_SCRIPT,
     LAUNCH_UNIT,
     UNIT_TEXT,
     render_launch_script,
 )
+from stead.aws.template.options import HEALTH_PORT, RING_TAG, Fleet
 from stead.aws.template.plan_login import CREATE_PLAN_USER
 from stead.aws.template.service_roles import render_host_file
 from stead.aws.template.volumes import (
@@ -32,7 +32,7 @@ from stead.aws.template.volumes import (
     name_volumes,
     render_mount,
 )
-from stead.aws.template.wheel import SYSTEM_PACKAGES, render_wheel_install
+from stead.aws.template.wheel_install import SYSTEM_PACKAGES, render_wheel_install
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from stead.aws.template.elements import Resource, Value, resource
-from stead.aws.template.fleet import Fleet, build_tags
 from stead.aws.template.network import PUBLIC_SUBNETS, select_zone
+from stead.aws.template.options import Fleet, build_tags
 from supervisor.features.clouds.aws.depot_volume import VOLUME_TAG, XEN_DEVICE
 
 DEPOT_GIB: Final = 50

@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from hart.ident import Ident
-from stead.aws.template.fleet import Fleet
 from stead.aws.template.image import ImagePlan, build_image_template
+from stead.aws.template.options import Fleet
 from stead.aws.template.yaml_text import render_yaml
 from stead.cli.aws.template import find_origin_keys, read_public_key
 from steadlib.cli import declare

@@ -24,16 +24,16 @@ from hart.toml import dumps, loads
 from stead.aws.fleet_roles import add_roles
 from stead.aws.image_glibc import check_image_glibc
 from stead.aws.stack_update import TEMPLATE_MAX, preview_changes
-from stead.aws.template.changes import read_changes
+from stead.aws.template.change_set_effects import read_changes
 from stead.aws.template.elements import Template
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.aws.template.service_roles import add_service_roles
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.module import render_module
 from stead.aws.template.yaml_text import render_yaml
 from stead.environments import ENVIRONMENT_VARIABLE
+from stead.files.env_option import Selector
 from stead.files.fleet_file import FleetFile, is_fleet_file, parse_fleet_file
-from stead.files.selector import Selector
 from steadlib.cli import declare
 from steadlib.cli.console import format_json, show_rows, standard_output, warn
 from steadlib.cli.file_arguments import read_argument_text

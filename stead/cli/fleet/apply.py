@@ -11,9 +11,9 @@ from click.core import ParameterSource
 from hart.toml import dumps
 from stead.apply.confirmation import has_terminal
 from stead.environments import FLEET_FILE
+from stead.files.env_option import Selector, repeat_in_hints, selector_option
 from stead.files.fleet_file import is_fleet_file, name_source, parse_fleet_file, read_document
-from stead.files.job_lines import check_host_jobs
-from stead.files.selector import Selector, repeat_in_hints, selector_option
+from stead.files.scheduled_jobs import check_host_jobs
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_toml
 from steadlib.cli.options import json_option, root_option
@@ -189,8 +189,8 @@ def apply(
         option = "--prune" if prune else "--keep-config"
         raise UsageError(option, "does not apply to a fleet file", next=f"omit {option}")
     # Import lazily, because a host file needs none of these modules.
-    from stead.apply.commits import find_clone
     from stead.apply.options import ApplyOptions
+    from stead.apply.outdated_checkout import find_clone
     from stead.apply.packages.releases import BuildOptions
     from stead.cli.fleet.applying import apply_anywhere, promote
 

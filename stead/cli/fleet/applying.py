@@ -11,13 +11,13 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from stead.apply.main_flow import apply_fleet
 from stead.apply.options import ApplyOptions
-from stead.apply.outline import apply_fleet
 from stead.apply.packages.releases import Promotion
 from stead.files.destination import Destination, can_log_in, choose_destination, read_fleet
+from stead.files.env_option import Selector
 from stead.files.fleet_file import FleetFile
-from stead.files.selector import Selector
-from stead.plan.records import list_accepted_releases, read_records
+from stead.plan.build_records import list_accepted_releases, read_records
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import SteadError, UsageError
 from supervisor.fleet.messages import CheckFleetStatus, GetFleet

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from stead.files.fleet_file import FleetFile
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh.connections import Connections
-lazy from stead.targets.aws.instances import open_instances
+lazy from stead.targets.aws.instance_logins import open_instances
 lazy from stead.targets.aws.ring_key import update_ring_key
 
 

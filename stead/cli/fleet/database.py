@@ -16,7 +16,7 @@ import click
 from stead.cli.fleet.connecting import connect_to_fleet
 from stead.cli.fleet.routing import find_local_machine
 from stead.files.destination import Destination, can_log_in, choose_destination, select_fleet
-from stead.files.selector import selector_option
+from stead.files.env_option import selector_option
 from stead.hosts import running_jobs
 from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing

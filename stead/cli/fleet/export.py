@@ -30,17 +30,17 @@ from hart.config.secret_reference import RING, references
 from stead.apply.group_validation import fetch_verdicts
 from stead.apply.ring import Ring
 from stead.files.aws_roles import parse_aws_role
-from stead.files.data_keys import format_location, format_schedule
+from stead.files.backup_and_data_settings import format_location, format_schedule
 from stead.files.fleet_file import HOST, NAME, to_variable
-from stead.files.reboot_keys import list_reboot_settings
+from stead.files.reboot_settings import list_reboot_settings
 from stead.files.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import NO_AUTHORITY
-from stead.plan.alerts import WEBHOOK_KEY
 from stead.plan.configuration import read_config
 from stead.plan.electors import choose_instances, would_add_voter
 from stead.plan.placement import list_pinned
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.inputs import render_rule
+from stead.plan.withdrawn_alerts import WEBHOOK_KEY
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from hart.config.toml_edit import delete_value
 from hart.toml import loads
-from stead.apply.commits import find_clone, hash_text
 from stead.apply.confirmation import has_terminal
 from stead.apply.options import ApplyOptions
+from stead.apply.outdated_checkout import find_clone, hash_text
 from stead.apply.packages.releases import BuildOptions
 from stead.cli.fleet.applying import apply_anywhere
 from stead.cli.fleet.connecting import choose_key_copy
@@ -26,8 +26,8 @@ from stead.cli.fleet.routing import fetch_fleet_state
 from stead.cli.fleet.teardown import purge_option
 from stead.environments import PRODUCTION
 from stead.files.destination import select_fleet
+from stead.files.env_option import Selector, selector_option
 from stead.files.fleet_file import FleetFile, parse_fleet_file
-from stead.files.selector import Selector, selector_option
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login

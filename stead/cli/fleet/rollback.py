@@ -15,16 +15,16 @@ from msgspec.structs import replace
 
 from hart.toml import loads
 from stead import clones
-from stead.apply.commits import Clone, hash_text
 from stead.apply.confirmation import has_terminal
 from stead.apply.options import ApplyOptions
+from stead.apply.outdated_checkout import Clone, hash_text
 from stead.apply.packages.releases import BuildOptions
 from stead.cli.fleet.applying import apply_anywhere
 from stead.cli.fleet.routing import fetch_fleet_state
 from stead.environments import PRODUCTION
 from stead.files.destination import select_fleet
+from stead.files.env_option import Selector, selector_option
 from stead.files.fleet_file import FleetFile, parse_fleet_file
-from stead.files.selector import Selector, selector_option
 from stead.hosts.options import yes_option
 from steadlib.cli import declare
 from steadlib.cli.console import say

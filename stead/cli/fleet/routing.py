@@ -31,7 +31,7 @@ from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.fleet.connecting import connect_to_fleet
 lazy from stead.targets.local.machine import LocalMachine
 lazy from stead.targets.ssh.client import SshClient
-lazy from stead.targets.ssh.commands import choose_receivers, open_depot_tunnel
+lazy from stead.targets.ssh.command_routing import choose_receivers, open_depot_tunnel
 
 
 class Route(NamedTuple):

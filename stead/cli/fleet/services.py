@@ -18,8 +18,8 @@ from stead.cli.fleet.connecting import connect_to_fleet
 from stead.cli.fleet.routing import find_local_machine
 from stead.clones import get_deployer_name
 from stead.files.destination import Destination, choose_destination, select_fleet
+from stead.files.env_option import selector_option
 from stead.files.fleet_file import FleetFile
-from stead.files.selector import selector_option
 from stead.hosts import dashboard
 from stead.hosts.dashboard_tunnel import serve_signed_in
 from stead.hosts.logs import format_logs_command, log_options, normalize_since, show_merged_logs

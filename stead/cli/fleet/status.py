@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from stead.apply.checked_status import add_stack_check, add_visits
+from stead.apply.external_status_checks import add_stack_check, add_visits
 from steadlib.cli import declare
 from steadlib.cli.console import (
     get_output_width,

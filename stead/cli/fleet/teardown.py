@@ -15,8 +15,8 @@ import click
 
 from stead.cli.fleet.services import require_login
 from stead.files.destination import Destination, select_fleet
+from stead.files.env_option import selector_option
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
-from stead.files.selector import selector_option
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.killed_processes import KillReport, read_kills

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stead.missing_lines import MissingLine
-from stead.plan.backups import name_package
-from stead.plan.implied.settings import Inputs
+from stead.plan.data_and_backups import name_package
+from stead.plan.implied.inputs import Inputs
 from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.reverse_proxy import WEB_SERVER
 

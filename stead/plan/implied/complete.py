@@ -25,33 +25,33 @@ from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.inherited_addresses import describe_address
 from stead.missing_lines import MissingLine, build_lines_error
 from stead.plan import placement
+from stead.plan.implied.application_secrets import choose_secret_names, imply_own_secrets
 from stead.plan.implied.closed_ports import find_publish_lines
-from stead.plan.implied.data_lines import find_data_lines
-from stead.plan.implied.databases import imply_databases
-from stead.plan.implied.deleted_accounts import refuse_lasting_logins
-from stead.plan.implied.durability import find_durability_lines, imply_durability
-from stead.plan.implied.etcd import find_etcd_lines, imply_etcd_passwords
-from stead.plan.implied.jobs import find_job_lines, keep_repeated_jobs
-from stead.plan.implied.logins import (
+from stead.plan.implied.data_loss_checks import find_data_lines
+from stead.plan.implied.database_logins import (
     Client,
     list_clients,
     plan_missing_binds,
     plan_other_variants,
 )
-from stead.plan.implied.own_secrets import choose_secret_names, imply_own_secrets
-from stead.plan.implied.ports import PORT, choose_ports
-from stead.plan.implied.process_hosts import ProcessHosts
-from stead.plan.implied.routes import imply_routes, split_proxy_settings
-from stead.plan.implied.settings import Implied, Inputs, combine
-from stead.plan.implied.standbys import (
+from stead.plan.implied.databases import imply_databases
+from stead.plan.implied.deleted_accounts import refuse_lasting_logins
+from stead.plan.implied.etcd_password import find_etcd_lines, imply_etcd_passwords
+from stead.plan.implied.free_ports import PORT, choose_ports
+from stead.plan.implied.inputs import Implied, Inputs, combine
+from stead.plan.implied.jobs import find_job_lines, keep_repeated_jobs
+from stead.plan.implied.postgresql_standbys import (
     find_replication_lines,
     keep_synchronous_commits,
     refuse_early_standbys,
     refuse_missing_standbys,
 )
+from stead.plan.implied.proxy_routes import imply_routes, split_proxy_settings
+from stead.plan.implied.redis_durability import find_durability_lines, imply_durability
+from stead.plan.implied.run_on_hosts import ProcessHosts
+from stead.plan.isolation_defaults import find_isolation_lines
 from stead.plan.lines import PlanLine
 from stead.plan.network_plan import choose_addresses
-from stead.plan.protection import find_isolation_lines
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, InputError, SteadError
 from supervisor.fleet.core.declaration import ServiceChoices

@@ -1,6 +1,6 @@
 """Derive accounts, databases and passwords from the logins that services declare.
 
-logins.py finds each server's *clients*. One whose login is *implied* gets a generated password,
+database_logins.py finds each server's *clients*. One whose login is *implied* gets a generated password,
 which is stored in its own group and in the server's. No two clients can read each other's data:
 
 - On an SQL server, each client gets an account with a private database. Clients share one only if
@@ -29,8 +29,8 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
 from stead.files.fleet_file import LOCAL_HOST
-from stead.plan.implied.logins import Client, is_server
-from stead.plan.implied.settings import Implied, Inputs, KeyPath
+from stead.plan.implied.database_logins import Client, is_server
+from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.model.spec.spec import Topology

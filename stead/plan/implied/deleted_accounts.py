@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from hart.runtime.local_files import SQL_SERVERS
 from hart.runtime.server_login import name_interim_login
 from stead.files.completed_fleet import CompletedFleet
-from stead.plan.implied.settings import Inputs
+from stead.plan.implied.inputs import Inputs
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 

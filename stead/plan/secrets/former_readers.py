@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.files.data_keys import ACCESS_SECRET
+from stead.files.backup_and_data_settings import ACCESS_SECRET
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import list_pinned
 from stead.plan.secrets.actions import Planned, RemoveHosts

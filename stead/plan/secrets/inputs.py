@@ -20,7 +20,7 @@ from stead.files.aws_roles import AwsRole
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import SecretKey
 from stead.plan.placement import list_pinned
-from stead.plan.present_secrets import name_present_value
+from stead.plan.present_secret_versions import name_present_value
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.backup_rules import is_key_group
 from supervisor.fleet.core.declaration import Declaration

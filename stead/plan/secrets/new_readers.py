@@ -19,8 +19,8 @@ from collections.abc import Collection, Mapping
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
 from stead.plan.secrets.actions import AddHosts, AddRoleKeys, Planned, combine
-from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
+from stead.plan.secrets.reader_identities import check_identities
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import SecretFacts

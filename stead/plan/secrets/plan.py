@@ -22,7 +22,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec import Struct
 
 from stead.plan.lines import PlanLine
-from stead.plan.present_secrets import name_present_value
+from stead.plan.present_secret_versions import name_present_value
 from stead.plan.secrets import former_readers, instance_readers, reader_rules, rotation
 from stead.plan.secrets.actions import (
     Action,

@@ -14,11 +14,11 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from stead.files.data_keys import ACCESS_SECRET
+from stead.files.backup_and_data_settings import ACCESS_SECRET
 from stead.files.fleet_file import SecretKey, to_variable
+from stead.plan.adoptable_services import list_running
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
-from stead.plan.running_services import list_running
 from stead.plan.secrets.actions import Destination, NewValue, Planned, StoreValue
 from stead.plan.secrets.former_readers import describe_readers
 from stead.plan.secrets.inputs import GroupAccess, Inputs

@@ -27,7 +27,7 @@ from hart.toml import loads
 from stead.files.fleet_file import SecretEntry, SecretKey
 from stead.plan.configuration import build_reference
 from stead.plan.lines import PlanLine
-from stead.plan.present_secrets import find_present_version
+from stead.plan.present_secret_versions import find_present_version
 from stead.plan.secrets.actions import (
     CopiedValue,
     Destination,
@@ -36,8 +36,8 @@ from stead.plan.secrets.actions import (
     StoreValue,
     combine,
 )
-from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
+from stead.plan.secrets.reader_identities import check_identities
 from steadlib.errors import SteadError, UnavailableError
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.webhook import SECRETS_GROUP

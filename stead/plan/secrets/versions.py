@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import SecretEntry, SecretKey
-from stead.plan.present_secrets import find_present_version
+from stead.plan.present_secret_versions import find_present_version
 from stead.plan.secrets.inputs import Inputs, list_access
 from stead.plan.secrets.values import ValuePlanner
 from supervisor.fleet.core.document import FORMAT

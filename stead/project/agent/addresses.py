@@ -6,7 +6,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from stead.agent.system import RING_DIRECTORY
+from stead.agent.supervisor_setup import RING_DIRECTORY
 from stead.hosts.operations import ListAddresses, PreferAddress, ProbeRing
 from supervisor.model.addresses import choose_address
 from supervisor.ring.netlink import read_network

@@ -24,7 +24,14 @@ from steadlib.errors import UnavailableError
 from steadlib.messages import from_plain
 from supervisor.base.control.client import error_from_wire
 from supervisor.model.storage.project_paths import PROJECTS_DIR
-lazy from stead.agent import commands, control, depot, read_only, received_images, system
+lazy from stead.agent import (
+    builds_and_transfers,
+    depot,
+    read_only,
+    received_images,
+    request_forwarding,
+    supervisor_setup,
+)
 lazy from stead.project.agent import (
     addresses,
     claims,
@@ -50,10 +57,10 @@ Operations = tuple[Handler, ...]
 def iter_operations() -> Iterator[Operations]:
     """Yield the handlers by module. A module is imported only once the caller has come that far."""
     yield OPERATIONS
-    yield commands.OPERATIONS  # A build needs no more.
-    yield control.OPERATIONS
+    yield builds_and_transfers.OPERATIONS  # A build needs no more.
+    yield request_forwarding.OPERATIONS
     yield projects.OPERATIONS
-    yield system.OPERATIONS
+    yield supervisor_setup.OPERATIONS
     yield claims.OPERATIONS
     yield data_files.OPERATIONS
     yield probes.OPERATIONS  # An ordinary deployment needs no more.

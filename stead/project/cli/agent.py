@@ -48,8 +48,10 @@ def agent(
 
         cutover.settle_when_unlocked()
     else:
-        from stead.agent import system
+        from stead.agent import supervisor_setup
         from stead.agent.channel import Channel
         from stead.project.agent.main import serve
 
-        serve(Channel(), "" if builder else system.ensure_host_id(), is_read_only=read_only)
+        serve(
+            Channel(), "" if builder else supervisor_setup.ensure_host_id(), is_read_only=read_only
+        )

@@ -15,40 +15,40 @@ from collections.abc import Sequence
 from contextlib import ExitStack, closing
 
 from stead.apply.confirmation import confirm
+from stead.apply.file_validation import review_file
+from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outline import apply_to_target
-from stead.apply.output import show_plan_without_ring
-from stead.apply.packages.machines import BuildMachines
-from stead.apply.planning import plan_new_ring
-from stead.apply.review import review_file
+from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.plan_and_result_output import show_plan_without_ring
+from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.target import CloudStack, Target
-from stead.aws.template.roles import BACKUP_PREFIX
-from stead.aws.template.settings import StackSettings
+from stead.aws.template.iam_roles import BACKUP_PREFIX
+from stead.aws.template.stack_record import StackSettings
 from stead.files.fleet_file import FleetFile
 from stead.hosts.fleet_operations import DepotAddress
-from stead.plan.backups import (
+from stead.plan.data_and_backups import (
     list_departing_data,
     list_single_copies,
     refuse_unprotected_data,
 )
 from stead.plan.host_setup import HostSetup, OwnStack
+from stead.plan.line_format import build_json_rows, show_plan_lines
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
-from stead.plan.text import build_json_rows, show_plan_lines
-from stead.targets.aws import hosts, stack_lines
+from stead.targets.aws import instance_lifecycle, stack_lines
 from stead.targets.aws.account import Account
 from stead.targets.aws.backup_key import provide_backup_key
-from stead.targets.aws.fleet_stacks import FleetStacks, StackChange
-from stead.targets.aws.instances import list_instances, require_programs
-from stead.targets.aws.settings import (
+from stead.targets.aws.dns_zones import find_domains, require_record
+from stead.targets.aws.drift_check import check_stack, require_intact_stack
+from stead.targets.aws.instance_logins import list_instances, require_programs
+from stead.targets.aws.stack_changes import FleetStacks, StackChange
+from stead.targets.aws.stacks_from_file import (
     build_settings,
     imply_from_stack,
     keep_until_applied,
     list_certified_domains,
     list_links,
 )
-from stead.targets.aws.stack_check import check_stack, require_intact_stack
-from stead.targets.aws.zones import find_domains, require_record
 from stead.targets.ssh.apply import SshRing
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.packages import SshDepot, SshHosts
@@ -65,7 +65,7 @@ def apply_on_aws(fleet: FleetFile, options: ApplyOptions) -> int:
         if stacks.hosts is not None or not list_instances(account, fleet):
             return StackApply(account, stacks, fleet, options, cleanup).run()
         say("stead apply has not created the stack of these instances, and leaves it as it is")
-        with hosts.connect(account, fleet) as connections:
+        with instance_lifecycle.connect(account, fleet) as connections:
             return apply_through(connections, fleet, options, HostSetup())
 
 
@@ -132,7 +132,7 @@ class StackApply:
         has_new_roles = state is None or state.fleet.declaration.roles != fleet.roles
         if self._connections is None or planned or has_new_roles:
             self._logins.close()
-            ready = hosts.connect_when_ready(self._account, fleet, self._depot_url)
+            ready = instance_lifecycle.connect_when_ready(self._account, fleet, self._depot_url)
             self._connections = self._logins.enter_context(ready)
         try:
             return self._apply_to_ring(self._connections, planned)
@@ -164,7 +164,9 @@ class StackApply:
         if self._stacks.hosts is None:
             return None
         try:
-            login = hosts.connect(self._account, self._fleet, is_read_only=self._options.dry_run)
+            login = instance_lifecycle.connect(
+                self._account, self._fleet, is_read_only=self._options.dry_run
+            )
             connections = self._logins.enter_context(login)
             if not self._options.dry_run:
                 connections.lock_fleet([connections.contact], "apply")
@@ -264,7 +266,9 @@ class StackApply:
             if role.name in outdated:
                 self._logins.close()
                 group = self._stacks.outputs[f"{role.id_prefix}Group"]
-                hosts.replace_instances(self._account, self._fleet.name, role.name, group)
+                instance_lifecycle.replace_instances(
+                    self._account, self._fleet.name, role.name, group
+                )
 
     def _apply_to_ring(
         self, connections: Connections, planned: Sequence[PlanLine], drift: Sequence[str] = ()
@@ -315,7 +319,9 @@ class StackApply:
         is_served = any(self._fleet.aws_roles[role].hosts for role in target.roles)
         if not is_served or not self._fleet.services[target.service].spec.should_run:
             return
-        hosts.await_healthy_target(self._account, outputs["TargetArn"], self._options.wait_s)
+        instance_lifecycle.await_healthy_target(
+            self._account, outputs["TargetArn"], self._options.wait_s
+        )
         scheme, _, balancer = outputs["Address"].partition("://")
         if not settings.domains:
             say(f"{target.service}: {outputs['Address']}/")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from stead.apply import backup_keys
-from stead.aws.template.settings import name_key_parameter
+from stead.aws.template.stack_record import name_key_parameter
 from stead.targets.aws.account import Account
 from steadlib.errors import InputError
 from supervisor.model.backups.keys import generate_key

@@ -6,7 +6,7 @@ import hashlib
 from contextlib import ExitStack
 from typing import Final
 
-from stead.aws.template.settings import Bundle
+from stead.aws.template.stack_record import Bundle
 from stead.bundle.parts import BASE, PROXY
 from stead.hosts.bundles.sources import Sources
 from stead.hosts.install import choose_release

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from contextlib import closing
 
 from hart.keys.format import parse_key
-from stead.aws.template.fleet import name_ring_key_parameter
+from stead.aws.template.options import name_ring_key_parameter
 from stead.files.fleet_file import FleetFile
 from stead.targets.aws.account import Account
 from steadlib.errors import ConflictError, DeniedError, NotFoundError

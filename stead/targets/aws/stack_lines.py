@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from stead.aws.template.changes import Effect, ResourceChange
+from stead.aws.template.change_set_effects import Effect, ResourceChange
 from stead.aws.template.elements import Template
-from stead.aws.template.settings import StackSettings
+from stead.aws.template.stack_record import StackSettings
 from stead.plan.lines import PlanLine
 from stead.targets.cloud import Instance
 from steadlib.listing import summarize_names

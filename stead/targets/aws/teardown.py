@@ -5,19 +5,19 @@ from __future__ import annotations
 from contextlib import ExitStack, closing, suppress
 from typing import Any, Final
 
-from stead.aws.template.fleet import name_ring_key_parameter
+from stead.aws.template.data_and_hosts_stacks import VOLUME_TYPE, list_volumes
 from stead.aws.template.launch_report import name_failure_parameter
-from stead.aws.template.own_stacks import VOLUME_TYPE, list_volumes
-from stead.aws.template.settings import name_key_parameter
+from stead.aws.template.options import name_ring_key_parameter
+from stead.aws.template.stack_record import name_key_parameter
 from stead.files.fleet_file import FleetFile
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.killed_processes import KillReport
-from stead.targets.aws import hosts, stacks
+from stead.targets.aws import cloudformation, instance_lifecycle
 from stead.targets.aws.account import Account
 from stead.targets.aws.core.costs import BUCKET_GIB_MONTH, GIB_MONTH
-from stead.targets.aws.fleet_stacks import FleetStacks
-from stead.targets.aws.instances import list_instances
+from stead.targets.aws.instance_logins import list_instances
+from stead.targets.aws.stack_changes import FleetStacks
 from stead.targets.ssh.teardown import select_jobs, stop_clients
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, StorageError, UnavailableError
@@ -45,7 +45,7 @@ def tear_down(
                 next="delete it with the tool that has created it",
             )
         for name in (current.hosts_name, current.data_name):
-            stacks.delete_if_uncreated(account, name, fleet.name)
+            cloudformation.delete_if_uncreated(account, name, fleet.name)
         if current.hosts is None and current.data is None:
             warn(f"{account} has no stack of the fleet {fleet.name}, so nothing is deleted")
             return [], []
@@ -72,7 +72,7 @@ def tear_down(
             for host in jobs.services:
                 report.add_host(host)
         if current.hosts is not None:
-            stacks.delete(account, current.hosts, fleet.name)
+            cloudformation.delete(account, current.hosts, fleet.name)
         if purge:
             delete_data(account, current, fleet)
         return instances, kept
@@ -83,7 +83,7 @@ def find_jobs(
 ) -> running_jobs.Scope:
     """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
-        connections = logins.enter_context(hosts.connect(account, fleet))
+        connections = logins.enter_context(instance_lifecycle.connect(account, fleet))
         connections.lock_fleet([connections.contact], "down")
         return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
@@ -135,7 +135,7 @@ def delete_data(account: Account, current: FleetStacks, fleet: FleetFile) -> Non
     with suppress(NotFoundError):
         empty_bucket(account, current.bucket)
         account.call("s3", "DeleteBucket", Bucket=current.bucket)
-    stacks.delete(account, current.data, fleet.name)
+    cloudformation.delete(account, current.data, fleet.name)
 
 
 def empty_bucket(account: Account, bucket: str) -> None:

@@ -11,11 +11,11 @@ from contextlib import ExitStack
 from msgspec.structs import replace
 
 from stead.agent.restic_download import provide_restic
+from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outline import apply_to_target
-from stead.apply.output import show_plan_without_ring
-from stead.apply.packages.machines import BuildMachines
-from stead.apply.planning import plan_new_ring
+from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.plan_and_result_output import show_plan_without_ring
+from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import LOCAL_HOST, FleetFile

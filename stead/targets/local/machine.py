@@ -26,7 +26,7 @@ from hart.keys.cache import KeyCache, KeyKind, generate_ring_key
 from hart.root import Root
 from stead.agent import depot_packages
 from stead.agent.lock import take_lock
-from stead.apply.packages.machines import Archives
+from stead.apply.packages.build_machines import Archives
 from stead.files.fleet_file import LOCAL_HOST, LOCAL_STATE_DIR, FleetFile, validate_name
 from stead.hosts.ring import START_TIMEOUT_S
 from stead.hosts.running_jobs import Scope

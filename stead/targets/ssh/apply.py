@@ -12,28 +12,28 @@ from collections.abc import Iterable
 
 from stead.apply.backup_keys import list_available_keys, refuse_unkept_key
 from stead.apply.confirmation import confirm
+from stead.apply.file_validation import review_file
+from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outline import apply_to_target
-from stead.apply.output import show_plan_without_ring
-from stead.apply.packages.machines import BuildMachines
-from stead.apply.planning import plan_new_ring
-from stead.apply.review import review_file
+from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.plan_and_result_output import show_plan_without_ring
+from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.host_setup import HostSetup
+from stead.plan.line_format import show_plan_lines
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
-from stead.plan.text import show_plan_lines
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.earlier_hosts import record_hosts
-from stead.targets.ssh.logins import SshLogins
+from stead.targets.ssh.login_steps import SshLogins
 from stead.targets.ssh.packages import SshDepot, SshHosts
-from stead.targets.ssh.settled import find_settled_members
 from stead.targets.ssh.setup import Setup
+from stead.targets.ssh.setup_skipping import find_settled_members
 from steadlib.cli.console import say
 from steadlib.errors import SteadError
 from supervisor.fleet.core.depot_access import DEPOT_ROLE

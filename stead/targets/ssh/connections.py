@@ -36,7 +36,7 @@ from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.plan.ring_state import RingState
 from stead.targets.cloud import CloudHosts
-from stead.targets.ssh.rules import SURVEY_SCRIPT, HostSurvey
+from stead.targets.ssh.setup_rules import SURVEY_SCRIPT, HostSurvey
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names

@@ -21,7 +21,7 @@ from stead.files.fleet_file import HOST, FleetFile
 from stead.hosts.local_state import get_last_hosts_path
 from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.plan.lines import PlanLine
-from stead.targets.ssh.rules import HostSurvey
+from stead.targets.ssh.setup_rules import HostSurvey
 from steadlib.errors import SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic

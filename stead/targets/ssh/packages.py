@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from hart.evidence.bundle import SUFFIX as ATTESTATIONS_SUFFIX
-from stead.apply.packages.machines import Archives
+from stead.apply.packages.build_machines import Archives
 from stead.hosts.fleet_operations import (
     INCOMING_DIR,
     AddOriginKeys,

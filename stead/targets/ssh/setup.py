@@ -23,11 +23,11 @@ from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
 from stead.plan.lines import PlanLine
-from stead.targets.ssh import earlier_hosts, rules
+from stead.targets.ssh import earlier_hosts, setup_rules
+from stead.targets.ssh.bundled_programs import HostPrograms
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.depot_host import choose_depot_host, is_depot_alive, list_anonymous_hosts
-from stead.targets.ssh.programs import HostPrograms
-from stead.targets.ssh.rules import PROBED_RELEASE, HostSurvey
+from stead.targets.ssh.setup_rules import PROBED_RELEASE, HostSurvey
 from stead.targets.ssh.teardown import ERASE_RING_KEYS_SCRIPT
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
@@ -66,10 +66,10 @@ class Setup:
         for entry, survey in self.surveys.items():
             login = self.connections.logins[entry]
             check_host_requirements(login, survey.system, runs_services=True, web=False)
-        rules.check_versions(self.surveys)
-        rules.check_membership(self.fleet.name, self.surveys)
-        rules.check_removed_hosts(self.fleet.name, self.surveys)
-        rules.check_replaced_keys(self.surveys)
+        setup_rules.check_versions(self.surveys)
+        setup_rules.check_membership(self.fleet.name, self.surveys)
+        setup_rules.check_removed_hosts(self.fleet.name, self.surveys)
+        setup_rules.check_replaced_keys(self.surveys)
         if not self._list_key_holders():
             self._refuse_second_ring(list(self.fleet.hosts))
 
@@ -99,7 +99,7 @@ class Setup:
         self.depot_host = choose_depot_host(self.fleet, declaration, candidates, is_new=is_new)
         self.depot = None
         if self.depot_host in usable:
-            rules.check_depot_host(self.depot_host, self.surveys[self.depot_host])
+            setup_rules.check_depot_host(self.depot_host, self.surveys[self.depot_host])
         if self.depot_host and self.depot_host == find_declared_depot_host(declaration):
             self.depot = DepotAddress(declaration.depot_url, declaration.depot_authority)
         # A host that is leaving the file may have the only copy of a package.
@@ -113,7 +113,7 @@ class Setup:
         for entry in filter(self.surveys.__contains__, self.connections.usable):
             survey = self.surveys[entry]
             release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)
-            work[entry] = rules.describe_setup(
+            work[entry] = setup_rules.describe_setup(
                 self.fleet.name, survey, release, is_depot=entry == self.depot_host
             )
             work[entry] += self.programs.describe(entry, release)
@@ -172,7 +172,7 @@ class Setup:
 
     def _list_key_holders(self) -> list[str]:
         """Return the usable hosts that have the ring key, and so belong to the ring."""
-        outdated = rules.list_hosts_with_replaced_keys(self.surveys)
+        outdated = setup_rules.list_hosts_with_replaced_keys(self.surveys)
         usable = [entry for entry in self.connections.usable if entry not in outdated]
         return [entry for entry in usable if self.surveys[entry].ring_keys]
 
@@ -183,7 +183,7 @@ class Setup:
         """
         known_new = {entry for entry, survey in self.surveys.items() if not survey.ring_keys}
         unknown = set(entries) - known_new - set(self._require_usable())
-        rules.refuse_second_ring(self.fleet.name, sorted(unknown))
+        setup_rules.refuse_second_ring(self.fleet.name, sorted(unknown))
 
     def _install(self) -> None:
         log_in = self.connections.log_in

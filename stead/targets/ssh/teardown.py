@@ -18,9 +18,9 @@ from stead.hosts.fleet_operations import ListPurgedData, PurgeHost, StopHost
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.killed_processes import KillReport
 from stead.hosts.running_jobs import Scope
-from stead.targets.ssh import rules
+from stead.targets.ssh import setup_rules
 from stead.targets.ssh.connections import Connections
-from stead.targets.ssh.rules import HostSurvey
+from stead.targets.ssh.setup_rules import HostSurvey
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
@@ -72,8 +72,8 @@ def survey_hosts(connections: Connections, entries: Sequence[str]) -> dict[str, 
         for entry in entries
         if entry in surveys and surveys[entry].system.stead_release
     }
-    rules.check_versions(surveys)
-    rules.check_membership(connections.fleet.name, surveys)
+    setup_rules.check_versions(surveys)
+    setup_rules.check_membership(connections.fleet.name, surveys)
 
     def check(entry: str) -> None:
         connections.open_agent(entry).call(StopHost(dry_run=True))

@@ -13,7 +13,7 @@ from stead.apply import backup_keys
 from stead.apply.packages.releases import Releases
 from stead.files.completed_fleet import CompletedFleet
 from stead.hosts import local_backup_keys
-from stead.plan.backups import plan_data_risks
+from stead.plan.data_and_backups import plan_data_risks
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import (
@@ -164,7 +164,7 @@ def test_a_host_that_is_given_up_during_a_build_is_replaced_by_the_same_command(
         fleet.wait(60)
         return Releases(lines=(PlanLine("build", "web", ""),))
 
-    monkeypatch.setattr("stead.apply.planning.find_releases", build)
+    monkeypatch.setattr("stead.apply.plan_inputs.find_releases", build)
     apply(fleet, render({"h1": ["web"], "h3": ["db"]}), "--yes")
 
     assert list_data(replacement, "db") == {"1"}

@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from hart.toml import dumps
-from stead.plan import declaring
+from stead.plan import declaration
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.fleet.data.keeper import DataKeeper
 from tests.support.sim.fleet import fleet_files
@@ -203,7 +203,7 @@ def test_apply_does_not_stop_a_running_service_that_could_not_start(fleet, no_no
 def test_an_older_command_starts_no_backups_and_cannot_undo_the_defaults(fleet, monkeypatch):
     def apply_as_older(text, **options):
         with monkeypatch.context() as patch:
-            patch.setattr(declaring, "DEFAULTS_VERSION", 0)
+            patch.setattr(declaration, "DEFAULTS_VERSION", 0)
             apply(fleet, text, "--yes", **options)
 
     def has_backup():

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from stead.plan.implied.standbys import count_synchronous_hosts
+from stead.plan.implied.postgresql_standbys import count_synchronous_hosts
 from steadlib.errors import ConfigError, ConflictError
 from tests.support.fleet_planning import imply_nothing
 from tests.support.paths import PROJECT
@@ -264,7 +264,7 @@ def test_an_older_server_package_serves_one_client(fleet):
 def test_a_stopped_service_of_an_older_file_gets_no_other_database(fleet):
     publish_client(fleet, "shop")
     text = build_file(declare("shop"))
-    with patch("stead.apply.planning.complete_file", imply_nothing):
+    with patch("stead.apply.plan_inputs.complete_file", imply_nothing):
         apply(fleet, text, "--yes")
     for host in fleet.hosts:
         run(host, "svc", "stop", "shop")

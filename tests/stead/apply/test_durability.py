@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from stead.apply.packages.releases import BuildOptions, ReleaseFinder
-from stead.apply.packages.sources import read_sources
+from stead.apply.packages.source_hash import read_sources
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan.declaring import declare_as_written
+from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError

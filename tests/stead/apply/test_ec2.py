@@ -435,7 +435,7 @@ def test_an_instance_that_launches_during_a_removal_loses_access_too(fleet, monk
     def confirm(*_, **__):
         await_in_service(launch(fleet, "web"), "db", "web")
 
-    monkeypatch.setattr("stead.apply.outline.confirm", confirm)
+    monkeypatch.setattr("stead.apply.main_flow.confirm", confirm)
     apply(fleet, FILE)
     fleet.wait(60)
     assert list_readable(fleet.hosts[-1]) == {"web.default"}

@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan.implied.settings import Inputs
+from stead.plan.implied.inputs import Inputs
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from tests.support.fleet_planning import complete_or_refuse

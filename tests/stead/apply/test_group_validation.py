@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from stead.apply.group_validation import BATCH_BYTES, split_by_size
-from stead.files.refusals import refuse_all
+from stead.files.combined_errors import refuse_all
 from stead.plan.ring_checks import find_invalid_groups
 from supervisor.fleet.planning_messages import GroupDraft, GroupVerdict
 from tests.support.explanations import raises_explained

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stead.files.fleet_file import parse_fleet_file
 from stead.files.inherited_addresses import is_address
-from stead.plan.declaring import declare_as_written
+from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError

@@ -10,7 +10,7 @@ from threading import Thread
 import pytest
 from msgspec.structs import replace
 
-from stead.apply.checked_status import add_visits
+from stead.apply.external_status_checks import add_visits
 from stead.apply.outside import visits
 from stead.hosts import visitor
 from supervisor.certificates.pem import new_key

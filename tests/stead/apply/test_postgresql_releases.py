@@ -10,13 +10,13 @@ from hart.ident import Ident
 from hart.runtime.database_data import UNRECORDED_COLLATION
 from stead.apply.packages import building
 from stead.apply.packages.releases import BuildOptions, Promotion, ReleaseFinder
-from stead.apply.packages.sources import read_sources
+from stead.apply.packages.source_hash import read_sources
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident, parse_fleet_file
-from stead.plan.declaring import declare_as_written
+from stead.plan.build_records import Records
+from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
-from stead.plan.implied.standbys import ONE_STANDBY, SETTING, SYNCHRONOUS_KEY
-from stead.plan.records import Records
+from stead.plan.implied.postgresql_standbys import ONE_STANDBY, SETTING, SYNCHRONOUS_KEY
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.fleet.core.declaration import Build

@@ -10,7 +10,7 @@ from stead.hosts.operations import ListKills
 from stead.hosts.preflight import OUTPUT_PREFIX
 from stead.hosts.running_jobs import Scope
 from stead.targets.ssh import teardown
-from stead.targets.ssh.rules import HostSurvey
+from stead.targets.ssh.setup_rules import HostSurvey
 from steadlib.errors import ErrorCode, UnavailableError, UsageError
 from supervisor.model.messages.service import StopJob
 from supervisor.model.messages.service_status import ProcessRow, RunRow, ServiceRow

@@ -291,7 +291,7 @@ def test_a_stack_is_finished_before_a_missing_verdict_is_reported(
     """Its last steps remove what the former services need, so only a failure holds them back."""
     respond_like_the_last_release(fleet, monkeypatch)
     finish = Mock()
-    monkeypatch.setattr("stead.apply.outline.Target", partial(Target, stack=Mock(finish=finish)))
+    monkeypatch.setattr("stead.apply.main_flow.Target", partial(Target, stack=Mock(finish=finish)))
     fleet.sites.statuses["web.default"] = response
 
     assert "sup upgrade" in apply(fleet, FILE, code=7).stderr
@@ -300,7 +300,7 @@ def test_a_stack_is_finished_before_a_missing_verdict_is_reported(
 
 def test_a_changed_stack_fails_the_dry_run_of_a_ring_that_matches(fleet, monkeypatch):
     apply(fleet, FILE, "--dry-run")
-    monkeypatch.setattr("stead.apply.outline.HostSetup", partial(HostSetup, drift=("a rule",)))
+    monkeypatch.setattr("stead.apply.main_flow.HostSetup", partial(HostSetup, drift=("a rule",)))
 
     result = json.loads(apply(fleet, FILE, "--dry-run", "--json", code=12).stdout)
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from depot.client import lifecycle
 from depot.client.api import Depot
-from stead.apply.packages import visibility
+from stead.apply.packages import public_depot_check
 from steadlib.errors import ConflictError
 from tests.support.depot.artifacts import artifact, ident
 from tests.support.depot.running_depot import running_depot
@@ -18,13 +18,15 @@ pytestmark = pytest.mark.asyncio
 
 @pytest.fixture(autouse=True)
 def remote_depot(monkeypatch):
-    monkeypatch.setattr(visibility, "is_loopback", lambda _: False)
+    monkeypatch.setattr(public_depot_check, "is_loopback", lambda _: False)
 
 
 async def may_upload(depot, previous=None, **settings):
     fleet = replace(build_file(fleet={"depot": depot.url, **settings}), origin="acme")
     try:
-        await asyncio.to_thread(visibility.refuse_public_upload, fleet, previous, "x86_64-linux")
+        await asyncio.to_thread(
+            public_depot_check.refuse_public_upload, fleet, previous, "x86_64-linux"
+        )
     except ConflictError:
         return False
     return True

@@ -6,7 +6,7 @@ import pytest
 
 from hart import toml_hints
 from stead.apply.options import ApplyOptions
-from stead.apply.planning import plan_new_ring
+from stead.apply.plan_inputs import plan_new_ring
 from stead.cli.file_excerpt import quote_mistake
 from stead.files.fleet_file import parse_fleet_file, read_document
 from steadlib.errors import SteadError

@@ -86,7 +86,7 @@ def test_a_new_site_gets_a_session_key_that_a_serving_one_never_had(fleet):
     variables = {"env": {"properties": {"SECRET_KEY": {"type": "string", "secret": True}}}}
     schema = json.dumps({"additionalProperties": True, "properties": variables})
     fleet.publish("t/web/2", {"config.schema.json": schema})
-    with patch("stead.apply.planning.complete_file", imply_nothing):
+    with patch("stead.apply.plan_inputs.complete_file", imply_nothing):
         apply(fleet, build_file(declare(keys="")), "--yes")  # As an older Stead has applied it.
     text = build_file(declare(), declare("blog", f'domains = ["blog.{DOMAIN}"]'))
     apply(fleet, text, "--yes")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan.declaring import declare_as_written
+from stead.plan.declaration import declare_as_written
 from stead.plan.electors import choose_instances, explain_delay, plan_electors
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState

@@ -4,7 +4,7 @@ import pytest
 
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan.declaring import declare_as_written
+from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.postgresql_versions import choose_plans, plan_upgrades
 from steadlib.errors import ConflictError

@@ -9,7 +9,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.installed.c_library import MANIFEST_LINE, get_host_glibc
-from stead.agent.commands import list_artifacts
+from stead.agent.builds_and_transfers import list_artifacts
 from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, Lock
 from stead.hosts.preflight import SURVEY_SCRIPT, Survey, check_host_requirements

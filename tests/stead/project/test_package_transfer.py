@@ -10,7 +10,7 @@ from hart.installed.tree import InstalledTree
 from hart.package_patch import restore_package
 from hart.root import Root
 from hart.target import host_target
-from stead.agent import commands
+from stead.agent import builds_and_transfers
 from stead.hosts.operations import WritePatched
 from stead.project.steps import packages
 from steadlib.limits import MIB
@@ -33,7 +33,9 @@ def test_a_server_that_another_project_has_installed_is_sent_as_a_patch(tmp_path
             received[request.base] = b"".join(source)
 
     builder = MagicMock(
-        call=lambda request, sink: commands.send_patch(request, SimpleNamespace(write=sink))
+        call=lambda request, sink: builds_and_transfers.send_patch(
+            request, SimpleNamespace(write=sink)
+        )
     )
     host, path = MagicMock(call=receive), tmp_path / wanted.archive_name(host_target())
     artifact = SimpleNamespace(ident=str(wanted), path=str(path), size=len(content))

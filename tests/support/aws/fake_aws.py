@@ -22,7 +22,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlencode
 
-from stead.aws.template.fleet import LAUNCH_HOOK
+from stead.aws.template.options import LAUNCH_HOOK
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

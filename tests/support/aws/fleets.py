@@ -5,7 +5,7 @@ A `Fleet` holds the options for one set of EC2 hosts.
 
 from __future__ import annotations
 
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.files.aws_roles import AwsRole
 from tests.support.paths import PROJECT
 

@@ -6,7 +6,7 @@ Its instances are only records, so a ring without problems stands in for theirs.
 import json
 from unittest.mock import ANY
 
-from stead.aws.template.settings import SETTINGS_TAG
+from stead.aws.template.stack_record import SETTINGS_TAG
 from tests.support.fleet_keys.row import AN_AMOUNT, REQUIRED, Meaningless, Row
 
 ACCOUNT, STRANGER = "123456789012", "999999999999"

@@ -12,10 +12,11 @@ from typing import Final
 
 from stead.aws.template.depot_user_data import STACK_ID
 from stead.aws.template.elements import Parameter, Resource, Template, attribute, ref, resource
-from stead.aws.template.fleet import LAUNCH_HOOK
 from stead.aws.template.hosts import CREATION_MINUTES
+from stead.aws.template.options import LAUNCH_HOOK
 from stead.aws.template.terraform.hcl import Block, Expression, render_block
-from stead.aws.template.terraform.kinds import (
+from stead.aws.template.terraform.references import References
+from stead.aws.template.terraform.resource_mappings import (
     RESOURCE_MAPPINGS,
     Properties,
     convert_ingress,
@@ -23,7 +24,6 @@ from stead.aws.template.terraform.kinds import (
     omit_keys,
     to_snake_case,
 )
-from stead.aws.template.terraform.references import References
 
 # This version is required for instance_maintenance_policy.
 PROVIDER: Final = {"source": "hashicorp/aws", "version": "~> 5.26"}

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from stead.aws.template.elements import Template
 from stead.aws.template.terraform.hcl import Block, Call, Expression, Text
-from stead.aws.template.terraform.kinds import RESOURCE_MAPPINGS, to_snake_case
+from stead.aws.template.terraform.resource_mappings import RESOURCE_MAPPINGS, to_snake_case
 
 PSEUDO_PARAMETERS: Final = {
     "AWS::AccountId": "data.aws_caller_identity.current.account_id",

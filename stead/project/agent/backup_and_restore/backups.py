@@ -13,8 +13,8 @@ import secrets
 
 from msgspec.structs import asdict
 
+from stead.agent.builds_and_transfers import pack
 from stead.agent.channel import Channel
-from stead.agent.commands import pack
 from stead.hosts.backup_access import create_ssh_key
 from stead.hosts.operations import Pack
 from stead.project.agent.projects import ensure_project_dir

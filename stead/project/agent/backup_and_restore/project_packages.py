@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.agent import commands
+from stead.agent import builds_and_transfers
 from stead.agent.channel import Channel
 from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
 from stead.project.agent import keys, projects
@@ -36,7 +36,7 @@ def find_packages(service: str) -> dict[str, InstalledPackage]:
 
 def install(release: str, directory: Path, channel: Channel) -> list[str]:
     """Install a release from a downloaded directory, and return the keys that have signed it."""
-    artifacts = commands.list_artifacts(ListArtifacts(release, str(directory)))
+    artifacts = builds_and_transfers.list_artifacts(ListArtifacts(release, str(directory)))
     key_names = sorted({artifact.key for artifact in artifacts})
     for name in key_names:
         keys.import_key(ImportKey((directory / f"{name}.pub").read_bytes()))
@@ -44,5 +44,5 @@ def install(release: str, directory: Path, channel: Channel) -> list[str]:
     projects.mark_sent(operations.MarkSent(names))
     make_dirs(Path(PACKAGES_DIR), mode=0o700)
     paths = [str(link(name, [directory], Path(PACKAGES_DIR))) for name in names]
-    commands.install_files(InstallFiles(paths), channel)
+    builds_and_transfers.install_files(InstallFiles(paths), channel)
     return key_names

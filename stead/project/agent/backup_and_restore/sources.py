@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from stead.agent import commands
+from stead.agent import builds_and_transfers
 from stead.agent.channel import Channel
 from stead.project.agent.backup_and_restore import project_packages
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
@@ -79,7 +79,9 @@ def pack_repository(request: operations.PackRepository, channel: Channel) -> Non
     """Send a repository as a tar archive, while the archiver may be adding to it."""
     argv = ["tar", "-cf", "-", "--warning=none", "-C", request.path, *REPOSITORY_PARTS]
     with open_data_set(request.service).lock():
-        code, lines = commands.run_streaming(channel, argv, say=channel.say, sink=channel.write)
+        code, lines = builds_and_transfers.run_streaming(
+            channel, argv, say=channel.say, sink=channel.write
+        )
     if code not in (0, TAR_SAW_CHANGES):
         raise UnavailableError(request.path, "; ".join(lines) or f"tar exited with code {code}")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from stead.aws.template.fleet import DEFAULT_INSTANCE_TYPES, DISK_GIB
-from stead.aws.template.settings import StackSettings
+from stead.aws.template.options import DEFAULT_INSTANCE_TYPES, DISK_GIB
+from stead.aws.template.stack_record import StackSettings
 from supervisor.backups.log_rules import FLEET_SAVE_S, SAVE_READS, SAVE_WRITES_AND_LISTS
 
 HOURS: Final = 730

@@ -5,10 +5,10 @@ from unittest.mock import MagicMock
 import pytest
 
 from hart.keys.format import generate_signing_pair
-from stead.apply.packages import building, hook_values, sources
+from stead.apply.packages import building, hook_quoting_check, source_hash
 from stead.apply.packages.releases import BuildOptions, Promotion, ReleaseFinder
-from stead.apply.packages.sources import Sources
-from stead.plan.records import DeployerKey, Records
+from stead.apply.packages.source_hash import Sources
+from stead.plan.build_records import DeployerKey, Records
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Build, Declaration
 
@@ -33,9 +33,9 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     job.open_builder.return_value.build_application.return_value = second_release
     job.read_result.return_value = MagicMock(), {}
     monkeypatch.setattr(building, "BuildJob", lambda *_: job)
-    monkeypatch.setattr(hook_values, "find_altered_values", lambda *_: [])
+    monkeypatch.setattr(hook_quoting_check, "find_altered_values", lambda *_: [])
     readings = [Sources(files=files, settings={}, is_built_in_place=True) for files in states]
-    monkeypatch.setattr(sources, "read_sources", MagicMock(side_effect=readings))
+    monkeypatch.setattr(source_hash, "read_sources", MagicMock(side_effect=readings))
     fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     state = MagicMock()
     state.fleet.declaration = Declaration()
@@ -56,7 +56,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
 @pytest.mark.parametrize("is_same_build", [True, False])
 def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch, is_same_build):
     wanted = Sources(files={}, settings={})
-    monkeypatch.setattr(sources, "read_sources", lambda *_: wanted)
+    monkeypatch.setattr(source_hash, "read_sources", lambda *_: wanted)
     fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     staged = Build(sources=wanted.key, release=FIRST, keys=())
     own = staged if is_same_build else Build(sources="other", release=FIRST, keys=())
@@ -87,7 +87,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
     job = MagicMock()
     job.read_result.return_value = MagicMock(), {name: DeployerKey(own, "ann")}
     monkeypatch.setattr(building, "BuildJob", lambda *_: job)
-    monkeypatch.setattr(sources, "read_sources", lambda *_: Sources(files={}, settings={}))
+    monkeypatch.setattr(source_hash, "read_sources", lambda *_: Sources(files={}, settings={}))
     fleet, state, site = (
         MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=()),
         MagicMock(),
@@ -111,7 +111,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
 
 def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
     unchanged = Sources(files={}, settings={})
-    monkeypatch.setattr(sources, "read_sources", lambda *_: unchanged)
+    monkeypatch.setattr(source_hash, "read_sources", lambda *_: unchanged)
     fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
     fleet.services = {"api": MagicMock()}
     state, ring = MagicMock(), MagicMock()
@@ -136,8 +136,8 @@ def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, 
         Sources(files={}, settings={}, local_files=files, **fields)
         for files in (built_with, present)
     )
-    monkeypatch.setattr(sources, "read_sources", lambda *_: now)
-    monkeypatch.setattr(hook_values, "find_altered_values", lambda *_: [])
+    monkeypatch.setattr(source_hash, "read_sources", lambda *_: now)
+    monkeypatch.setattr(hook_quoting_check, "find_altered_values", lambda *_: [])
     fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=())
     state, ring = MagicMock(), MagicMock()
     build = Build(

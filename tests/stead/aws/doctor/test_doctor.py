@@ -12,7 +12,7 @@ import pytest
 from stead.aws.doctor import probes
 from stead.aws.doctor.core.findings import AwsFacts, run_checks
 from stead.aws.doctor.probes import gather_facts
-from stead.aws.template.roles import build_host_statements
+from stead.aws.template.iam_roles import build_host_statements
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws

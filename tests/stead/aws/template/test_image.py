@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from hart.root import Root
-from stead.aws.template.fleet import Fleet
 from stead.aws.template.image import ImagePlan, build_image_template, render_build_script
+from stead.aws.template.options import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.clouds.aws.client import Aws, with_aws

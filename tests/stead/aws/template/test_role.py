@@ -17,8 +17,8 @@ import pytest
 
 from stead.aws.doctor.core.findings import AwsFacts
 from stead.aws.doctor.probes import Probes, add_reachability
-from stead.aws.template.fleet import Fleet
-from stead.aws.template.roles import build_host_statements
+from stead.aws.template.iam_roles import build_host_statements
+from stead.aws.template.options import Fleet
 from steadlib.clouds.aws.client import Aws, CallTarget
 from supervisor.features.clouds.aws.cloud import AwsCloud
 from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions

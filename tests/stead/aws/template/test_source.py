@@ -8,7 +8,7 @@ import os
 import pytest
 
 from stead.aws.template.depot_user_data import render_depot_user_data
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import USER_DATA_MAX, render_host_user_data
 from steadlib.errors import UsageError

@@ -13,13 +13,13 @@ import pytest
 
 from stead.aws.template.depot_user_data import render_depot_script, render_depot_user_data
 from stead.aws.template.endpoints import list_required_services
-from stead.aws.template.fleet import Fleet
-from stead.aws.template.roles import READ_ACTIONS, UNSCOPED_ACTIONS, build_host_statements
+from stead.aws.template.iam_roles import READ_ACTIONS, UNSCOPED_ACTIONS, build_host_statements
+from stead.aws.template.options import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.user_data import render_host_script, render_host_user_data
 from stead.aws.template.yaml_text import render_yaml
 from stead.files.aws_roles import AwsRole
-from stead.targets.aws.settings import build_settings
+from stead.targets.aws.stacks_from_file import build_settings
 from steadlib.errors import LimitError, UsageError
 from supervisor.features.clouds.aws.permissions import OPTIONAL_FEATURES, load_permissions
 from tests.stead.targets.aws.files import parse

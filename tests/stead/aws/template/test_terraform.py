@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.aws.template.stack import build_fleet_template
 from stead.aws.template.terraform.hcl import Block, Call, Expression, Text, render_block
 from stead.aws.template.terraform.module import convert_resources, render_module

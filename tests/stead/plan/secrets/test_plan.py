@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import parse_fleet_file
-from stead.plan.declaring import declare_as_written
+from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.actions import CopiedValue

@@ -9,9 +9,9 @@ import pytest
 
 from stead.apply.options import ApplyOptions
 from stead.plan.ring_state import RingState
-from stead.targets.aws import hosts
+from stead.targets.aws import instance_lifecycle
 from stead.targets.aws.apply import StackApply, apply_on_aws
-from stead.targets.aws.instances import PLUGIN
+from stead.targets.aws.instance_logins import PLUGIN
 from steadlib.errors import (
     UnavailableError,
 )
@@ -36,9 +36,11 @@ def ring_step(account, monkeypatch, tmp_path):
     monkeypatch.setenv("STEAD_RELEASE", str(tmp_path))
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setattr("stead.targets.aws.account.LONGEST_POLL_S", 0.25)
-    monkeypatch.setattr(hosts, "connect", Mock(side_effect=UnavailableError("ring", "is a record")))
-    monkeypatch.setattr(hosts, "connect_when_ready", lambda *_: nullcontext())
-    monkeypatch.setattr(hosts, "await_healthy_target", Mock())
+    monkeypatch.setattr(
+        instance_lifecycle, "connect", Mock(side_effect=UnavailableError("ring", "is a record"))
+    )
+    monkeypatch.setattr(instance_lifecycle, "connect_when_ready", lambda *_: nullcontext())
+    monkeypatch.setattr(instance_lifecycle, "await_healthy_target", Mock())
     step = Mock()
     step.state = RingState.build_empty("shop")
     monkeypatch.setattr(StackApply, "_read_ring", lambda self: self._stacks.hosts and step.state)

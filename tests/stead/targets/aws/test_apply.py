@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from stead.targets.aws import hosts
+from stead.targets.aws import instance_lifecycle
 from stead.targets.aws.account import Account
 from stead.targets.aws.apply import StackApply
 from stead.targets.aws.backup_key import provide_backup_key
-from stead.targets.aws.hosts import await_healthy_target
-from stead.targets.aws.instances import Instances
+from stead.targets.aws.instance_lifecycle import await_healthy_target
+from stead.targets.aws.instance_logins import Instances
 from stead.targets.aws.teardown import tear_down
 from steadlib.clouds.aws import client
 from steadlib.errors import (
@@ -162,7 +162,7 @@ def test_the_balancer_follows_a_service_that_has_moved_although_the_apply_fails(
         return "shop-9000" in arn
 
     apply()
-    monkeypatch.setattr(hosts, "has_targets", has_targets)
+    monkeypatch.setattr(instance_lifecycle, "has_targets", has_targets)
     ring_step.side_effect = ServiceError("worker", "is not serving")
     with pytest.raises(ServiceError):
         apply(*ON_9000)
@@ -263,7 +263,7 @@ def test_the_instances_are_deleted_only_after_a_running_job_has_finished(account
     host = Mock(refresh_services=refresh_services, call=lambda _: [])
     host.services = {"api": Mock(processes=(), runs=[job])}
     connections = Mock(usable=["i-1"], open_agent=lambda _: host)
-    monkeypatch.setattr(hosts, "connect", lambda *_: nullcontext(connections))
+    monkeypatch.setattr(instance_lifecycle, "connect", lambda *_: nullcontext(connections))
     tear_down(parse(), purge=False, yes=True)
     assert counts == [2, 2, 2, 2]
     assert not account.list_instances()

@@ -3,7 +3,7 @@
 import pytest
 
 from stead.aws.template.elements import attribute, resource
-from stead.targets.aws.core.ingress import compare_groups
+from stead.targets.aws.core.ingress_drift import compare_groups
 
 PORTS = {"IpProtocol": "tcp", "FromPort": 80, "ToPort": 80}
 HOSTS = attribute("GroupId", "Hosts")

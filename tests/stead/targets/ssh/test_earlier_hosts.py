@@ -8,7 +8,7 @@ from stead.apply.confirmation import confirm
 from stead.clones import run_git
 from stead.files.fleet_file import parse_fleet_file
 from stead.targets.ssh import earlier_hosts
-from stead.targets.ssh.rules import HostSurvey
+from stead.targets.ssh.setup_rules import HostSurvey
 from steadlib.errors import ConflictError
 from tests.support.errors import raises_error
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.aws.template.fleet import Fleet as Stack
+from stead.aws.template.options import Fleet as Stack
 from stead.aws.template.user_data import list_supervisor_options
 from stead.files.fleet_file import parse_fleet_file
 from supervisor.cli.host import sup_run

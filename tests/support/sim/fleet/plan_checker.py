@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from stead.apply import output
+from stead.apply import plan_and_result_output
 from stead.apply.executor import Executor
 from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan
@@ -58,7 +58,10 @@ class PlanChecker:
         self._remaining: list[plan_steps.Step] = []
         self._running: plan_steps.Step | None = None
         self._send, self._run_step = sending.send_through, Executor.run_step
-        show_plan, show_lines = output.show_plan, output.show_plan_lines
+        show_plan, show_lines = (
+            plan_and_result_output.show_plan,
+            plan_and_result_output.show_plan_lines,
+        )
 
         def record_plan(plan: FleetPlan, *arguments: Any) -> None:
             self._shown, self._remaining = [], list(plan.steps)
@@ -71,8 +74,8 @@ class PlanChecker:
         def run_step(executor: Executor, step: plan_steps.Step) -> None:
             self._check_step(executor, step)
 
-        monkeypatch.setattr("stead.apply.outline.show_plan", record_plan)
-        monkeypatch.setattr(output, "show_plan_lines", record_lines)
+        monkeypatch.setattr("stead.apply.main_flow.show_plan", record_plan)
+        monkeypatch.setattr(plan_and_result_output, "show_plan_lines", record_lines)
         monkeypatch.setattr(sending, "send_through", self._check_request)
         monkeypatch.setattr(Executor, "run_step", run_step)
 

@@ -8,7 +8,7 @@ from contextlib import redirect_stderr
 from dataclasses import replace
 from typing import Any
 
-from stead.aws.template.fleet import Fleet as Stack
+from stead.aws.template.options import Fleet as Stack
 from stead.aws.template.user_data import OPERATORS_FILE, list_supervisor_options
 from stead.cli.aws.template import render_operators, render_service_table
 from supervisor.cli.host import sup_run

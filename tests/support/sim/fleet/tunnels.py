@@ -7,11 +7,11 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from stead.apply import outline
+from stead.apply import main_flow
 from stead.apply.target import Target
 from stead.hosts import network_rules
 from stead.hosts.ring import encode_config
-from stead.plan import plan_steps, protection
+from stead.plan import isolation_defaults, plan_steps
 from stead.plan.network_plan import get_network, list_default_groups, read_config
 from steadlib.files import write_atomic
 from supervisor.features.private_network import routes
@@ -99,8 +99,8 @@ def linking_hosts(fleet):
     """Let `stead apply` set up a private network, although it has no SSH logins."""
     fleet.publish(f"{PACKAGE}/1", {"default.toml": DEFAULTS.replace("8080", "9639")})
     with (
-        patch.object(outline, "Target", partial(build_target, fleet)),
-        patch.object(protection, "_require_logins"),
+        patch.object(main_flow, "Target", partial(build_target, fleet)),
+        patch.object(isolation_defaults, "_require_logins"),
         patch.object(routes, "add_guard_route"),
         patch.object(routes, "remove_private_network"),
     ):

@@ -1,0 +1,133 @@
+"""Apply a fleet file: build its services, plan, have the plan confirmed, and run it.
+
+`apply_to_target` is the outline. plan_inputs.py gathers the inputs, plan/planner.py turns them into
+the steps of plan/plan_steps.py, and executor.py runs those steps.
+
+The hosts carry out everything that follows from the published revision, also if this command is
+interrupted. Running the command again resumes the other steps.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+
+from msgspec.structs import replace
+
+from stead.apply.confirmation import confirm
+from stead.apply.executor import Executor
+from stead.apply.options import ApplyOptions
+from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.packages.releases import BuildOptions
+from stead.apply.plan_and_result_output import show_plan, show_result, show_services
+from stead.apply.plan_inputs import BuiltFleet, build_fleet, read_plan
+from stead.apply.ring import Ring
+from stead.apply.target import Target
+from stead.files.backup_and_data_settings import BackupEntry
+from stead.files.fleet_file import FleetFile
+from stead.plan.data_and_backups import describe_transfers
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.host_setup import HostSetup
+from steadlib.cli.console import say, warn
+from steadlib.errors import SteadError, UnavailableError, joined, with_next
+from supervisor.fleet.messages import GetFleet
+from supervisor.model.host_file.host_plan import DesiredHost
+
+
+def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
+    """Apply a file through a supervisor that already runs, and return the exit code."""
+    with ExitStack() as cleanup:
+        machines = BuildMachines(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
+        target = Target(ring=Ring.choose(options.root), setup=HostSetup(), machines=machines)
+        return apply_to_target(target, fleet, options)
+
+
+def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> int:
+    """Build, plan, confirm and run, and return the exit code."""
+    built = build_fleet(target, fleet, options)
+    if options.clone is not None:
+        options = replace(options, clone=options.clone.with_sources(built.releases.source_paths))
+    plan = read_plan(target, built, options)
+    # On the first apply, a new depot may be empty, so the services cannot be validated yet.
+    is_depot_new = bool(target.setup.depot_url) and not built.state.fleet.revision
+    if is_depot_new and plan.has_unchecked_groups and not (options.dry_run and fleet.plans):
+        return publish_depot(target, fleet, options)
+    show_plan(plan, built.releases.lines, options)
+    setup = replace(target.setup, lines=(*target.setup.lines, *built.releases.lines))
+    if options.dry_run:
+        return show_result(plan, setup, plan.state.fleet.revision, options)
+    confirm_plan(plan, options)
+    if plan.takes_over_services:  # The other steps depend on what the hosts have adopted.
+        Executor(target, plan, options).run()
+        plan = plan_again(target, built, options)
+        show_plan(plan, built.releases.lines, options)
+        confirm_plan(plan, options)
+    executor = Executor(target, plan, options)
+    try:
+        executor.run()
+    finally:
+        transfers = report_transfers(target.ring, plan, options)
+    addresses = show_services(built.fleet, plan, executor.status) if executor.status else []
+    if plan.unmet:  # The steps may have resolved it, for example by restoring a secret.
+        next_plan = plan_again(target, built, replace(options, rotated_secrets=()))
+        require_met(next_plan, executor.revision)
+    plan = replace(plan, notes=(*plan.notes, *transfers))
+    return show_result(plan, setup, executor.revision, options, addresses)
+
+
+def plan_again(target: Target, built: BuiltFleet, options: ApplyOptions) -> FleetPlan:
+    state = target.ring.fetch_state(built.fleet.aws_roles)
+    return read_plan(target, replace(built, state=state), options)
+
+
+def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
+    """Raise an error unless the plan can be carried out, and the user accepts it."""
+    if plan.obstacles:
+        raise joined(plan.obstacles)
+    if not options.yes:
+        confirm(plan.list_lines(), can_prompt=options.can_prompt)
+
+
+def require_met(plan: FleetPlan, revision: int) -> None:
+    if plan.unmet:
+        cause = f"is deployed, but differs from the file: {'; '.join(plan.unmet)}"
+        raise UnavailableError(f"revision {revision} of the fleet", cause)
+
+
+def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:
+    """Show and return what has become of the data, including the writes that were lost."""
+    messages = []
+    may_have_data = plan.state.fleet.data or plan.publication.declaration.backups.place
+    if plan.list_lines() and options.wait_s and may_have_data:
+        with suppress(SteadError):
+            messages = describe_transfers(plan.state, ring.send(GetFleet()).data)
+    for message in messages:
+        say(message)
+    return messages
+
+
+def publish_depot(target: Target, fleet: FleetFile, options: ApplyOptions) -> int:
+    """Declare only the hosts and their new depot, so that the user can upload packages to it.
+
+    The services would otherwise start unvalidated after that upload.
+    """
+    entries = target.setup.member_ids.keys() | set(fleet.ssh_hosts)
+    bare = replace(
+        fleet,
+        hosts={entry: fleet.hosts[entry] for entry in entries},
+        services={},
+        plans={},
+        secrets={},
+        desired=DesiredHost(),
+        backups=BackupEntry(),
+    )
+    bare_options = replace(options, wait_s=0, rotated_secrets=(), builds=BuildOptions())
+    code = apply_to_target(target, bare, bare_options)
+    error = UnavailableError(
+        "the services",
+        "are not declared yet, because the new depot lacks the packages to validate them",
+        next="run stead pkg upload FILE --channel stable, and apply the file again",
+    )
+    if options.wait_s:
+        raise error
+    warn(with_next(error))
+    return code

@@ -1,0 +1,322 @@
+"""Declare the services' data, and say what a file is going to do with it. These are pure functions.
+
+The hosts decide by themselves how a service gets its data, by the rules in
+supervisor/fleet/core/data_states.py. The plan only tells the operator beforehand. A
+*holder* is a host that has a service's current data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from stead.files.backup_and_data_settings import format_location, format_schedule
+from stead.files.completed_fleet import CompletedFleet
+from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.plan.lines import PlanLine, plan_risk
+from stead.plan.placement import name_hosts, place_services
+from stead.plan.ring_state import RingState
+from stead.plan.starts_and_stops import find_successor
+from steadlib.errors import ConflictError
+from steadlib.listing import summarize_names
+from supervisor.base import clock
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.releases import is_bundled
+from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.host_file.host_plan import diff_fields
+from supervisor.model.spec.spec import ServiceSpec, Topology
+
+BOUND_REASON: Final = "it belongs to its former hosts, so it is neither moved nor restored"
+
+Needs = Mapping[str, PackageNeeds]  # By service, for the packages that have been read.
+
+
+def _find_status(state: RingState, name: str) -> DataStatus | None:
+    return next((item for item in state.fleet.data if item.service == name and item.has_data), None)
+
+
+def check_renames(fleet: FleetFile, new: Declaration, state: RingState) -> None:
+    """Refuse a rename that does not say what becomes of the data, or that cannot move it."""
+    old, hosts = state.fleet.declaration, place_services(new, state)
+    sources = {data.source for data in new.data.values()}
+    for name in sorted(old.services.keys() - new.services.keys() - sources):
+        successor = find_successor(name, old, new)
+        if not successor or _find_status(state, name) is None:
+            continue
+        entry = fleet.services[successor].data
+        if entry.source is None and not entry.is_disposable:
+            raise ConflictError(
+                f"{fleet.source} [service.{successor}]",
+                f"looks like a new name for {name}, which has data; nothing was published",
+                next=f'to move the data, add data-from = "{name}"; to start empty, data-from = ""',
+            )
+    for name in sorted(new.services.keys() - old.services.keys()):
+        source, subject = (
+            new.data.get(name, DeclaredData()).source,
+            f"{fleet.source} [service.{name}]",
+        )
+        if source not in old.services:
+            continue
+        has_leader = fleet.services[name].spec.topology is Topology.LEADER
+        if has_leader or len(hosts[name]) > 1 or len(place_services(old, state)[source]) > 1:
+            raise ConflictError(
+                subject,
+                f"cannot take the data of {source}, because only a service with one host can",
+                next="keep the name; or reduce the service to one host first, and grow it again",
+            )
+
+
+def plan_data(fleet: CompletedFleet, new: Declaration, state: RingState) -> Iterator[PlanLine]:
+    old = state.fleet.declaration
+    yield from _plan_backup_settings(old, new)
+    hosts = place_services(new, state)
+    for name in sorted(new.services):
+        before, after = old.data.get(name, DeclaredData()), new.data.get(name, DeclaredData())
+        changes = tuple(diff_fields(_list_keys(before), _list_keys(after)))
+        if changes and name in old.services:
+            yield PlanLine("change", name, "the settings of its data differ", changes=changes)
+        if hosts[name] and not after.is_disposable:
+            yield from _plan_transfer(fleet, new, state, name, hosts[name])
+
+
+def _list_keys(data: DeclaredData) -> dict[str, object]:
+    return {
+        "disposable-data": data.is_disposable or None,
+        "separate-data": data.is_separate or None,
+        "data-from": data.source or None,
+    }
+
+
+def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
+    before, after = (
+        {
+            "backup-to": format_location(item.place) if item.place else None,
+            "backup-at": format_schedule(item) or None,
+        }
+        for item in (old.backups, new.backups)
+    )
+    if changes := tuple(diff_fields(before, after)):
+        if old.backups.place and not new.backups.place:
+            outcome = "stop" if new.backups.is_declined else "continue only on the hosts"
+            reason = f"they {outcome}; the existing ones are kept"
+            yield PlanLine("remove", "backups", reason, changes=changes, is_removal=True)
+        elif new.backups.place and not old.backups.place:
+            yield PlanLine("add", "backups", summarize_names(new.backups.services), changes=changes)
+        elif old.services or new.backups.place:
+            yield PlanLine("change", "backups", "their settings differ", changes=changes)
+
+
+def _plan_transfer(
+    fleet: CompletedFleet, new: Declaration, state: RingState, name: str, hosts: set[str]
+) -> Iterator[PlanLine]:
+    """Yield the line by which a service gets its data, if none of its hosts is a holder."""
+    old, targets = state.fleet.declaration, name_hosts(hosts, new, state)
+    source = name if name in old.services else new.data.get(name, DeclaredData()).source
+    status, subject = _find_status(state, source), f"the data of {source or name}"
+    if source == name and hosts == place_services(old, state)[name]:
+        return  # The file changes nothing about that.
+    spec = fleet.services[name].spec
+    is_bound = spec.ident.name in HOST_BOUND_PACKAGES
+    if status is None:
+        backup = fleet.saved.get(name)
+        is_running = bool(state.get_group(spec.service_group).members)
+        if backup is not None and backup.has_data and not is_running:
+            reason = f"its newest backup is of {clock.format_timestamp(backup.at)}"
+            action, reason = ("lose", BOUND_REASON) if is_bound else ("restore", reason)
+            yield PlanLine(action, subject, reason, targets, is_removal=is_bound)
+        return
+    if source == name and hosts.intersection(status.holders):
+        return
+    if is_bound:
+        yield PlanLine("lose", subject, BOUND_REASON, targets, is_removal=True)
+    elif holders := state.name_members(filter(state.is_reachable, status.holders)):
+        yield PlanLine("move", subject, _describe_move(spec, holders, targets), targets)
+    elif status.saved and old.backups.place not in ("", new.backups.place):
+        reason = "no reachable host has it, and its backups need the former backup-to"
+        yield PlanLine("lose", subject, reason, targets, is_removal=True)
+    elif status.saved and name in old.backups.services and name in new.backups.services:
+        moment = clock.format_timestamp(status.saved)
+        reason = f"no reachable host has it, and its newest backup is of {moment}"
+        yield PlanLine("restore", subject, reason, targets, is_removal=True)
+    else:
+        reason = "no reachable host has it and backup-to has no copy, so the service will not start"
+        yield PlanLine("lose", subject, reason, targets, is_removal=True)
+
+
+def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[str]) -> str:
+    has_leader = spec.topology is Topology.LEADER
+    sources = f"one of {summarize_names(holders)}" if len(holders) > 1 else holders[0]
+    reason = f"it is copied from {sources}, where the old copy stays"
+    if not spec.should_run:
+        return f"{reason}, but only when the service starts again"
+    if len(targets) > 1 and not has_leader:
+        return f"{reason}; only one host gets it, and the others start empty"
+    return reason if has_leader else f"{reason}; the service and its clients pause briefly"
+
+
+def plan_data_risks(
+    fleet: CompletedFleet, new: Declaration, state: RingState
+) -> Iterator[PlanLine]:
+    yield from _plan_missing_backups(fleet, state)
+    yield from _plan_unread_backups(fleet)
+    yield from _plan_data_left_behind(fleet, new, state)
+    yield from _plan_backups_left_behind(new, state)
+
+
+def _plan_unread_backups(fleet: CompletedFleet) -> Iterator[PlanLine]:
+    for name in fleet.unread_backups:
+        yield plan_risk(
+            f"unread backups of {name}",
+            "secrets that the ring has lost are not restored",
+            "apply the file over SSH, or on a host of the ring",
+        )
+    for name, backup in sorted(fleet.saved.items()):
+        if backup.problem:
+            yield plan_risk(
+                f"an older backup of {name}",
+                f"the newest one cannot be read ({backup.problem}), so any lost secrets come from "
+                f"that of {clock.format_timestamp(backup.at)}",
+            )
+
+
+def _plan_data_left_behind(
+    fleet: FleetFile, new: Declaration, state: RingState
+) -> Iterator[PlanLine]:
+    """Yield a risk if hosts that have their own data leave a service."""
+    old_hosts, new_hosts = (
+        place_services(state.fleet.declaration, state),
+        place_services(new, state),
+    )
+    for status in state.fleet.data:
+        name, hosts = status.service, new_hosts.get(status.service, set())
+        if not status.has_data or not hosts or hosts == old_hosts[name]:
+            continue
+        service = fleet.services[name]
+        is_replicated = service.spec.topology is Topology.LEADER
+        if is_replicated or service.data.is_disposable or hosts.isdisjoint(status.holders):
+            continue
+        if removed := state.name_members(set(status.holders) - hosts):
+            yield plan_risk(
+                f"unused data of {name}", f"its data on {summarize_names(removed)} stays behind"
+            )
+
+
+def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[PlanLine]:
+    """Yield a risk if other hosts may take over the backups, and the location is a directory."""
+    old, place = state.fleet.declaration, new.backups.place
+    if not place or place != old.backups.place or BackupPlace.parse(place).kind != "folder":
+        return
+    old_hosts, new_hosts = place_services(old, state), place_services(new, state)
+    for status in state.fleet.data:
+        name = status.service
+        if not (status.has_data and status.saved and name in new.backups.services):
+            continue
+        before, after = old_hosts[name], new_hosts[name]
+        # No host is responsible for the backups if that host is lost, or the service is stopped.
+        writers = {status.backup_host} if status.backup_host else (before - after or before)
+        if writers and (writers - after or after - before):
+            yield plan_risk(
+                f"new backups of {name}",
+                "the earlier backups stay on "
+                f"{summarize_names(name_hosts(writers, old, state))}, and another host can neither "
+                f"restore nor continue them, unless {format_location(place)} is a network file "
+                "system; a host that takes over starts new backups",
+            )
+
+
+def name_package(fleet: FleetFile, service: str) -> str:
+    """Return the name of a service's package, also if that is a server that is not built yet."""
+    directory = fleet.plans[service].directory.name if service in fleet.plans else ""
+    is_server = directory in (*DATA_SERVERS, *HOST_BOUND_PACKAGES)
+    return directory if is_server else fleet.services[service].spec.ident.name
+
+
+def list_services_with_data(
+    fleet: FleetFile, state: RingState, package_needs: Needs, *, includes_likely: bool = False
+) -> list[str]:
+    """Return the services that have data, or whose packages are known to store some.
+
+    `includes_likely` adds those that are only told where their data directory is.
+    """
+    names = []
+    for name, service in sorted(fleet.services.items()):
+        needs = package_needs.get(name)
+        is_server = name_package(fleet, name) in DATA_SERVERS
+        has_data = is_server or (needs and needs.local_files) or _find_status(state, name)
+        is_likely = includes_likely and needs is not None and needs.has_data_variable
+        # The reverse proxy's files are copies of the ring's certificates.
+        is_disposable = service.data.is_disposable or is_bundled(service.spec.ident)
+        if (has_data or is_likely) and not is_disposable:
+            names.append(name)
+    return names
+
+
+def list_single_copies(
+    fleet: FleetFile, state: RingState | None, needs: Needs, role: str
+) -> list[str]:
+    """Return the services of an AWS role that have data, and no replica on another instance."""
+    names = []
+    for name in list_services_with_data(fleet, state or RingState.build_empty(fleet.name), needs):
+        service = fleet.services[name]
+        count = sum(fleet.aws_roles[item].hosts for item in fleet.aws_roles.keys() & service.roles)
+        if role in service.roles and not (service.spec.topology is Topology.LEADER and count > 1):
+            names.append(name)
+    return names
+
+
+def list_departing_data(fleet: FleetFile, state: RingState, role: str) -> list[str]:
+    """Return the services that have data on a role, which the file moves elsewhere or removes."""
+    return [
+        name
+        for name, declared in sorted(state.fleet.declaration.services.items())
+        if role in declared.roles and _find_status(state, name)
+        if name not in fleet.services or role not in fleet.services[name].roles
+    ]
+
+
+def refuse_unprotected_data(fleet: FleetFile, state: RingState | None, needs: Needs) -> None:
+    """Refuse data that Auto Scaling would delete with an instance, whenever it replaces one."""
+    if fleet.backups.place and BackupPlace.parse(fleet.backups.place).kind != "folder":
+        return
+    for role in fleet.aws_roles.values():
+        if not role.volume_gib and (names := list_single_copies(fleet, state, needs, role.name)):
+            raise ConflictError(
+                f"{fleet.source} [role.{role.name}]",
+                f"would lose the data of {summarize_names(names)} with an instance, because it has "
+                "no volume, no replica and no backup outside its instances",
+                next="set volume_gib in its aws table; or remove backup-at and backup-to; or set "
+                "disposable-data = true for the service",
+            )
+
+
+def _plan_missing_backups(fleet: CompletedFleet, state: RingState) -> Iterator[PlanLine]:
+    """Yield a risk for new services with data, unless a location outside their hosts gets it."""
+    if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
+        return
+    old, place = state.fleet.declaration, fleet.backups.place
+    names = list_services_with_data(fleet, state, fleet.needs, includes_likely=True)
+    if old.backups.place == place:
+        names = [name for name in names if name not in old.services]
+    advice = 'set backup-to in [fleet], such as "s3://BUCKET/PREFIX" or "USER@HOST:/DIRECTORY"'
+    reason = "they are lost with their hosts"
+    if place and BackupPlace.parse(place).kind == "folder":
+        reason += f", unless {format_location(place)} is a network file system"
+    elif place:
+        names = [name for name in names if name not in fleet.declared_backups.services]
+        reason += ", because only listed hosts and AWS roles get the key for backup-to"
+        advice = "list those hosts"
+    if names:
+        yield plan_risk(f"local backups of {summarize_names(names)}", reason, advice)
+
+
+def describe_transfers(before: RingState, after: list[DataStatus]) -> list[str]:
+    """Describe the restores and moves that have happened during a command."""
+    known = {status.service: status.generation for status in before.fleet.data}
+    return [
+        f"the data of {status.service} was {status.origin}"
+        for status in after
+        if status.origin and status.generation != known.get(status.service)
+    ]

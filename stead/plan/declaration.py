@@ -1,0 +1,152 @@
+"""Turn a completed fleet file into its declaration, the form in which the ring stores it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from stead.environments import FLEET_FILE, PRODUCTION
+from stead.files.completed_fleet import CompletedFleet
+from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.plan.build_records import NO_RECORDS, Records
+from stead.plan.configuration import build_scopes
+from stead.plan.host_setup import HostSetup
+from stead.plan.placement import Layout, build_layout, list_pinned
+from stead.plan.postgresql_versions import find_upgrade
+from stead.plan.present_secret_versions import declare_versions
+from stead.plan.ring_state import RingState
+from stead.plan.withdrawn_alerts import find_withdrawn_webhook
+from supervisor.fleet.core.declaration import (
+    DEFAULTS_VERSION,
+    Declaration,
+    DeclaredData,
+    DeclaredReboots,
+    DeclaredService,
+    DeclaredSite,
+    StagedAuthority,
+)
+from supervisor.model.groups.config import hash_text
+
+
+def declare_as_written(fleet: FleetFile, state: RingState, setup: HostSetup) -> Declaration:
+    """Return a declaration without builds and implied settings. It is checked, never published."""
+    layout = build_layout(fleet, state, setup)
+    return build_declaration(CompletedFleet.start_from(fleet), layout, state, NO_RECORDS)
+
+
+def build_declaration(
+    fleet: CompletedFleet,
+    layout: Layout,
+    state: RingState,
+    records: Records,
+    staged_authority: StagedAuthority | None = None,
+) -> Declaration:
+    """Return a file's declaration. `records` has the builds, and the keys that signed them."""
+    previous = state.fleet.declaration
+    former_hosts = previous.former_hosts
+    if layout.hosts != previous.hosts:
+        former_hosts = _list_former_hosts(state, listed_ids=list_pinned(layout))
+    return Declaration(
+        defaults_version=DEFAULTS_VERSION,
+        selector=name_selector(fleet),
+        services={
+            name: DeclaredService(service.spec.render(), service.roles)
+            for name, service in sorted(fleet.services.items())
+        },
+        hosts=layout.hosts,
+        roles=dict(sorted(fleet.roles.items())),
+        depot_url=layout.depot_url,
+        depot_authority=layout.depot_authority,
+        depot_host=layout.depot_host,
+        origin_keys=list_origin_keys(fleet, records),
+        deployers={name: key.owner for name, key in records.keys.items()},
+        builds=records.builds,
+        users=fleet.users,
+        protection=layout.protection,
+        sites=build_sites(fleet),
+        checks_from_outside=fleet.checks_from_outside,
+        balancer_url=layout.balancer_url,
+        data=build_data(fleet, state),
+        backups=fleet.declared_backups,
+        # A laptop's environment inherits the window, but must never be rebooted.
+        reboots=DeclaredReboots() if LOCAL_HOST in fleet.hosts else fleet.reboots,
+        certificates=fleet.certificates,
+        trust_hash=hash_text(fleet.trusted_cas) if fleet.trusted_cas else "",
+        staged_authority=staged_authority,
+        needs={name: needs.without_literals() for name, needs in fleet.needs.items()},
+        choices=fleet.choices,
+        implied_secrets=fleet.implied_secrets,
+        config_scopes=build_scopes(fleet, state),
+        secret_names={str(key): name for name, item in fleet.secrets.items() for key in item.keys},
+        secret_versions=declare_versions(fleet, state),
+        reader_roles=fleet.reader_roles,
+        withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
+        former_hosts=former_hosts,
+    )
+
+
+def name_selector(fleet: FleetFile) -> str:
+    """Return the value of `--env` that selects a fleet in its file's directory, or ""."""
+    environment = fleet.environment if fleet.environment != PRODUCTION else ""
+    if fleet.path.name == FLEET_FILE or fleet.path.suffix != ".toml":
+        return environment
+    return f"{fleet.path.name}:{environment}" if environment else fleet.path.name
+
+
+def list_origin_keys(fleet: FleetFile, records: Records) -> tuple[str, ...]:
+    """Return the keys that the hosts trust: the file's, and those that have signed its builds."""
+    return (*fleet.origin_keys, *(key.text for key in records.keys.values()))
+
+
+def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[str, ...]:
+    """Return the hosts that have left the file, but are still members or can read a secret."""
+    previous = state.fleet.declaration
+    secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
+    remaining = set(state.members).union(*(secret.readers for secret in secrets))
+    once_listed = list_pinned(previous).union(previous.former_hosts)
+    return tuple(sorted(remaining.difference(listed_ids) & once_listed))
+
+
+def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
+    """Return the domains and checks of each service that differs from the defaults."""
+    sites = {
+        name: DeclaredSite(
+            domains=item.site.domains,
+            checks_home_page=item.site.checks_home_page,
+            is_restricted=bool(item.site.allowed_networks),
+        )
+        for name, item in sorted(fleet.services.items())
+    }
+    return {name: site for name, site in sites.items() if site != DeclaredSite()}
+
+
+def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
+    """Return the data settings by service. A `source` is a former name, from `data-from`."""
+    previous = state.fleet.declaration
+    # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
+    sources = {data.source: name for name, data in previous.data.items()}
+    sources |= {name: data.source for name, data in previous.data.items() if data.source}
+    declared = {}
+    for name, service in sorted(fleet.services.items()):
+        source = sources.get(name, "") if service.data.source is None else service.data.source
+        declared[name] = DeclaredData(
+            is_disposable=service.data.is_disposable,
+            is_separate=service.data.is_separate,
+            source="" if source in fleet.services else source,
+            upgrade_to=find_upgrade(fleet, state, name),
+            role_keys=_list_receiving_keys(fleet, state, name, source),
+        )
+    return {name: data for name, data in declared.items() if data != DeclaredData()}
+
+
+def _list_receiving_keys(
+    fleet: FleetFile, state: RingState, name: str, source: str
+) -> tuple[str, ...]:
+    """Return the keys of a service's AWS roles, if it has ever changed its roles or its name."""
+    previous, roles = state.fleet.declaration, fleet.services[name].roles
+    recorded = previous.data.get(name, DeclaredData()).role_keys
+    has_new_roles = name in previous.services and previous.services[name].roles != roles
+    if not (recorded or source or has_new_roles):
+        return ()
+    keys = filter(None, map(state.facts.role_keys.get, roles))
+    # Only a host with a role key can look the others up.
+    return tuple(sorted(key.public_key for key in keys)) if state.facts.has_role_key else recorded

@@ -1,0 +1,67 @@
+"""Give a new service a free port if its default one is taken on its hosts.
+
+This applies if all of its clients learn the port from the ring: to a site, to a database server
+with generated logins, and to an isolated service that publishes nothing. The service then keeps
+that port.
+
+For example, if two new sites both default to 8000 on one host, the second gets 8001. A *site* is a
+service with `domains`. `inputs.needs` has each package's default port, `get_choices` the port that
+an earlier apply has picked, and `read_chosen` the port that the user has set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from itertools import count
+from typing import Final
+
+from stead.plan.implied.inputs import Inputs
+from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.template_rendering.disclosure import parse_port
+
+PORT: Final = ("port",)
+PROXY_PORTS: Final = (80, 443)
+FIRST_UNPRIVILEGED_CHOICE: Final = 8000  # This replaces a default such as 80.
+
+
+def choose_ports(inputs: Inputs, servers: Collection[str]) -> dict[str, int]:
+    """Return the ports that replace the defaults. `servers` have generated logins."""
+    # `chosen` has the ports that Stead has picked, and `used` the port of every decided service.
+    chosen, used, undecided = {}, {}, []
+    for name, needs in inputs.needs.items():
+        if earlier_port := inputs.get_choices(name).port:
+            chosen[name] = earlier_port
+        if port := parse_port(inputs.read_chosen(name, PORT)) or earlier_port:
+            used[name] = port
+        elif needs.port and _may_choose(inputs, name, servers):
+            undecided.append(name)
+        else:
+            used[name] = needs.port
+    # A replacement also avoids all default ports, which later services may want.
+    defaults = {needs.port for needs in inputs.needs.values()}
+    for name in sorted(undecided):
+        taken, port = _list_taken_ports(inputs, name, used), inputs.needs[name].port
+        if port in taken:
+            first = port if port > max(PROXY_PORTS) else FIRST_UNPRIVILEGED_CHOICE
+            chosen[name] = next(port for port in count(first) if port not in taken | defaults)
+        used[name] = chosen.get(name, port)
+    return chosen
+
+
+def _may_choose(inputs: Inputs, name: str, servers: Collection[str]) -> bool:
+    service = inputs.fleet.services[name]
+    is_closed = service.spec.isolate and not service.spec.publish
+    has_only_ring_clients = name in servers or bool(service.site.domains) or is_closed
+    return has_only_ring_clients and name != WEB_SERVER and not inputs.is_running(name)
+
+
+def _list_taken_ports(inputs: Inputs, name: str, used: dict[str, int]) -> set[int]:
+    taken = {port for other, port in used.items() if inputs.may_share_host(name, other)}
+    if WEB_SERVER in inputs.fleet.services and inputs.may_share_host(name, WEB_SERVER):
+        taken.update(PROXY_PORTS)
+    # A removed service runs until the change has succeeded, so a renamed one must avoid its port.
+    declaration = inputs.state.fleet.declaration
+    for other in declaration.needs.keys() - inputs.fleet.services.keys():
+        stored = parse_port(inputs.read_stored(other, PORT))
+        taken.add(stored or declaration.needs[other].port)
+    return taken

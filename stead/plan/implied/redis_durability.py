@@ -1,0 +1,55 @@
+"""Decide which of a fleet's Redis servers keep every acknowledged write.
+
+All of them do, except those with disposable data. A package that lacks the setting is built again
+once the file states `durable = true`, because the new release restarts the server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hart.runtime.redis_durability import DURABLE_KEY, REDIS, accepts_lost_writes
+from stead.files.fleet_file import FleetFile
+from stead.missing_lines import MissingLine
+from stead.plan.implied.inputs import Implied, Inputs
+from stead.plan.ring_state import RingState
+
+
+def imply_durability(inputs: Inputs) -> Iterator[Implied]:
+    for name, service in inputs.fleet.services.items():
+        needs = inputs.needs.get(name)
+        if service.data.is_disposable and needs is not None and needs.can_be_durable:
+            yield inputs.offer(name, {(DURABLE_KEY,): False})
+
+
+def find_durability_lines(inputs: Inputs) -> Iterator[MissingLine]:
+    """Yield a line for each server that would keep a release without the setting."""
+    for name, service in inputs.fleet.services.items():
+        needs = inputs.needs.get(name)
+        keeps_release = needs is not None and needs.release == str(service.spec.ident)
+        if not keeps_release or not _lacks_setting(inputs.fleet, inputs.state, name):
+            continue
+        chosen = {key: inputs.read_chosen(name, (key,)) for key in (DURABLE_KEY, "save")}
+        is_rebuilt = inputs.needs[name].can_be_durable
+        is_decided = accepts_lost_writes(chosen) or inputs.read_stated(name, (DURABLE_KEY,))
+        if not (is_rebuilt or is_decided or service.data.is_disposable):
+            yield MissingLine(
+                table=f'config."{inputs.get_group(name)}"',
+                line=f"{DURABLE_KEY} = true",
+                reason=f"{name} loses its latest writes in a crash, and the fix restarts it once",
+                alternative=f"{DURABLE_KEY} = false to keep it as it is",
+            )
+
+
+def needs_durable_release(fleet: FleetFile, state: RingState, name: str) -> bool:
+    """Return whether the file asks for durability that the service's release does not offer."""
+    config = fleet.desired.config.get(fleet.services[name].spec.service_group, {})
+    return config.get(DURABLE_KEY) is True and _lacks_setting(fleet, state, name)
+
+
+def _lacks_setting(fleet: FleetFile, state: RingState, name: str) -> bool:
+    plan, declaration = fleet.plans.get(name), state.fleet.declaration
+    if plan is None or not plan.is_shipped or plan.text != REDIS:
+        return False
+    needs = declaration.needs.get(name)
+    return name in declaration.services and not (needs is not None and needs.can_be_durable)

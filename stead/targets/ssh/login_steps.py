@@ -1,0 +1,41 @@
+"""Carry out the steps of a plan that need root logins to a fleet's SSH hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import assert_never
+
+from stead.plan import plan_steps
+from stead.plan.ring_state import RingState
+from stead.targets.cloud import RingKeyCopy
+from stead.targets.ssh import expulsion
+from stead.targets.ssh.private_network import SshNetwork
+from stead.targets.ssh.setup import Setup
+
+
+class SshLogins:
+    """The `HostLogins` of one apply. `member_ids` has the usable hosts, by their entries."""
+
+    def __init__(
+        self, setup: Setup, member_ids: Mapping[str, str], key_copy: RingKeyCopy | None
+    ) -> None:
+        self._key_copy = key_copy
+        self._connections, self._network = setup.connections, SshNetwork(setup, member_ids)
+
+    def list_unlinked_hosts(self, state: RingState) -> list[str]:
+        return self._network.list_unlinked_hosts(state)
+
+    def run(self, step: plan_steps.LoginStep) -> None:
+        match step:
+            case plan_steps.LinkHosts():
+                self._network.link(step.network)
+            case plan_steps.UnlinkHosts():
+                self._network.unlink(step.network)
+            case plan_steps.ReportBrokenLink():
+                self._network.report_broken_link()
+            case plan_steps.CopyRingKeyToCloud():
+                expulsion.update_key_copy(self._connections, self._key_copy)
+            case plan_steps.ExpelHosts():
+                expulsion.expel_idle_hosts(self._connections, step.member_ids, self._key_copy)
+            case _:
+                assert_never(step)
