@@ -39,7 +39,7 @@ SUITES = {
     "core": Suite(
         (
             *("sim", "steadlib", "stead", "e2e/test_tutorials.py", "e2e/test_core_alone.py"),
-            "stead/apply/test_outline.py",
+            "stead/apply/test_main_flow.py",
             *name_files("", "macos", "packaging", "suites"),
             name_files("supervisor/", "idle")[0] + "::test_an_idle_project_host_runs_few_callbacks",
             name_files("supervisor/", "waiting_commands")[0]
