@@ -1,7 +1,10 @@
-"""Agent operations that run programs and transfer files.
+"""Agent operations that build, install and transfer packages and files.
 
 These are the only operations that a build machine needs. In a request, `home` is the user's build
 directory.
+
+The *agent* is the process that a command starts on a host, usually over SSH, and the `channel` is
+its connection to that command. A *worker* is a child process of the agent.
 """
 
 from __future__ import annotations

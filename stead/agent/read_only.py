@@ -1,4 +1,7 @@
-"""The only operations of `stead agent --read-only`, which serves `stead apply --dry-run` on AWS."""
+"""The only operations of `stead agent --read-only`, which serves `stead apply --dry-run` on AWS.
+
+The agent forwards a command's requests to the host's supervisor. This one lets only queries pass.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ def is_query(request: Forward) -> bool:
 def forward_query(request: Forward, channel: Channel) -> object:
     if not is_query(request):
         raise DeniedError(request.command[:40], "is not allowed for a login that may only plan")
-    if request.command == CheckGroups.command_name():  # Its drafts can refer to secrets.
+    if request.command == CheckGroups.command_name():  # The settings can name secrets.
         request = replace(request, fields={**request.fields, "unprivileged": True})
     return request_forwarding.forward(request, channel)
 

@@ -1,4 +1,4 @@
-"""Agent operations that set up a host's lock, service user, systemd unit and supervisor."""
+"""Agent operations that identify a host, and start, stop and upgrade its supervisor."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def get_build_id(_: GetBuild) -> str:
 
 
 def upgrade_supervisor(_: UpgradeSupervisor) -> None:
-    """Switch the supervisor and the holder to this version.
+    """Switch the supervisor and the holder, the services' parent process, to this version.
 
     Services keep running.
     """

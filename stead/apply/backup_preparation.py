@@ -1,4 +1,4 @@
-"""Add a file's backups to it: the secrets that give hosts their access, and what has been saved.
+"""Prepare a fleet's backups for an apply: add their secrets, and read the existing backups.
 
 Each backed-up service has two implied secrets, its *key* and the *access* to the location. A
 service is *unprovided* if none of its hosts can get its key from the ring. That is the case for a
@@ -6,6 +6,10 @@ new service, for a new location, and after all of its hosts are lost.
 
 Only unprovided services need the fleet's backup key. The command then reads their newest backups,
 which proves the key and the access, and returns the secrets and releases that the ring has lost.
+
+A service's key is derived from the fleet's backup key, which only the operator has, and the ring
+knows that key by its *fingerprint*. The *place* is the fleet's directory at `backup-to`, and
+`earlier` has the backup settings of the published revision.
 """
 
 from __future__ import annotations
@@ -115,6 +119,7 @@ class BackupPreparation:
         )
 
     def run(self) -> FleetWithBackups:
+        """Return the file with the secrets for its backups, and with the backups that were read."""
         fleet, earlier = self._fleet, self._earlier
         for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
             advice = (
@@ -193,6 +198,11 @@ class BackupPreparation:
     def _provide(
         self, fleet: FleetWithBackups, key: str, services: Sequence[str]
     ) -> FleetWithBackups:
+        """Return the file with the values of the services' secrets, and with their newest backups.
+
+        A host reads the backups. The `reader` is one that already has the access to the location.
+        Without it, the command obtains new credentials and sends them along.
+        """
         values = {
             name_key_secret(name): backup_keys.derive_service_key(key, name) for name in services
         }
@@ -205,6 +215,7 @@ class BackupPreparation:
                 warn("a dry run does not read the backups, because it authorizes no SFTP key")
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
             has_access = self._stack is not None and self._stack.uses_instance_roles
+            # An instance's IAM role needs no credentials, so its access is an empty JSON object.
             values[ACCESS_SECRET] = "{}" if has_access else obtain_access(self._place, fleet.name)
         saved, unread = {}, []
         for name in services:

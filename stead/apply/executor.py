@@ -2,6 +2,10 @@
 
 Every write of `stead apply` to the ring is made here. The first error ends the run. Each step
 follows from the ring's state, so the plan of the next command has whatever remains.
+
+Most steps prepare the *revision*, the published version of the file, or check its outcome. A
+secret's *readers* are the hosts that can decrypt it. A `LoginStep` needs SSH, so the target, the
+place where the fleet runs, carries it out.
 """
 
 from __future__ import annotations

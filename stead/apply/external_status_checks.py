@@ -1,6 +1,9 @@
 """Complete the hosts' verdict on a fleet with what only this machine can check.
 
 These are the visits from outside, and the resources of the fleet's stack in a cloud.
+
+A *visit* is a request from this machine to one of the fleet's *entrances*: its domains, published
+ports and load balancer. The *verdict* is the status's list of requirements and problems.
 """
 
 from __future__ import annotations

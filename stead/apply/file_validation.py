@@ -3,6 +3,10 @@
 The same rules run twice. `review_file` runs before any host is set up and any plan is built, with
 what the plans' files and the last revision say about the packages. `find_mistakes` runs again
 before the publication, with the *verdicts* of a host that has read the packages themselves.
+
+The *declaration* is the file as the ring would store it, and a *draft* is one group's spec and
+configuration. A package's *needs* are its logins, port and own secrets, from which the file is
+*completed* with implied settings. A *prediction* guesses a package from its unbuilt plan.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A fleet that matches its file can still fail its users. The command therefore waits for the
 certificates, and succeeds only if every requirement is met.
+
+An *unmet* requirement has either failed, as an unhealthy service has, or could not be verified.
 """
 
 from __future__ import annotations
@@ -30,8 +32,8 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
     """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
     certificate_error = _await_certificates(ring, fleet)
     status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
-    # Such a host does not wait, so its failures may be passing. If it has none, the remaining steps
-    # run before `check_visits` reports the missing verdict.
+    # A host with Stead 0.5.0 gives no verdict and does not wait, so its failures may be temporary.
+    # If it has none, the remaining steps run before `check_visits` reports the missing verdict.
     if lacks_verdict(status) and _list_unmet(status):
         raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
     if certificate_error and any(map(is_failure, status.problems)):

@@ -1,6 +1,9 @@
 """Refuse a variable STEAD_SECRET_NAME that would have no effect, because the secret has a value.
 
 The command cannot decrypt a stored value, so one of its readers compares the two.
+
+A *reader* is a host that can decrypt the secret, and receives only an encrypted hash. A secret's
+`keys` are the configuration keys under which it is stored.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """Apply a fleet file: build its services, plan, have the plan confirmed, and run it.
 
-`apply_to_target` is the outline. plan_inputs.py gathers the inputs, plan/planner.py turns them into
-the steps of plan/plan_steps.py, and executor.py runs those steps.
+Start at `apply_to_target`. plan_inputs.py gathers the inputs, plan/planner.py turns them into the
+steps of plan/plan_steps.py, and executor.py runs those steps. The *target* is the place where the
+fleet runs, whose hosts have already been set up.
 
-The hosts carry out everything that follows from the published revision, also if this command is
-interrupted. Running the command again resumes the other steps.
+The central step publishes the file to the ring as a new *revision*. The hosts carry out everything
+that follows from it, also if this command is interrupted. Running the command again resumes the
+other steps.
 """
 
 from __future__ import annotations
@@ -49,14 +51,18 @@ def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> 
     plan = read_plan(target, built, options)
     # On the first apply, a new depot may be empty, so the services cannot be validated yet.
     is_depot_new = bool(target.setup.depot_url) and not built.state.fleet.revision
-    if is_depot_new and plan.has_unchecked_groups and not (options.dry_run and fleet.plans):
+    # `fleet.plans` are build recipes. A dry run skips their builds, which would fill the depot.
+    has_skipped_builds = options.dry_run and bool(fleet.plans)
+    if is_depot_new and plan.has_unchecked_groups and not has_skipped_builds:
         return publish_depot(target, fleet, options)
     show_plan(plan, built.releases.lines, options)
     setup = replace(target.setup, lines=(*target.setup.lines, *built.releases.lines))
     if options.dry_run:
         return show_result(plan, setup, plan.state.fleet.revision, options)
     confirm_plan(plan, options)
-    if plan.takes_over_services:  # The other steps depend on what the hosts have adopted.
+    if plan.takes_over_services:
+        # Services already run without a fleet file. This plan only has the hosts adopt them, and
+        # the other steps depend on the result.
         Executor(target, plan, options).run()
         plan = plan_again(target, built, options)
         show_plan(plan, built.releases.lines, options)
@@ -67,9 +73,11 @@ def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> 
     finally:
         transfers = report_transfers(target.ring, plan, options)
     addresses = show_services(built.fleet, plan, executor.status) if executor.status else []
-    if plan.unmet:  # The steps may have resolved it, for example by restoring a secret.
+    # The hosts' checks miss some differences from the file, such as an unreadable secret. The
+    # steps may have resolved those, so only a new plan can tell whether they remain.
+    if plan.unreported_drift:
         next_plan = plan_again(target, built, replace(options, rotated_secrets=()))
-        require_met(next_plan, executor.revision)
+        refuse_remaining_drift(next_plan, executor.revision)
     plan = replace(plan, notes=(*plan.notes, *transfers))
     return show_result(plan, setup, executor.revision, options, addresses)
 
@@ -87,14 +95,14 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
         confirm(plan.list_lines(), can_prompt=options.can_prompt)
 
 
-def require_met(plan: FleetPlan, revision: int) -> None:
-    if plan.unmet:
-        cause = f"is deployed, but differs from the file: {'; '.join(plan.unmet)}"
+def refuse_remaining_drift(plan: FleetPlan, revision: int) -> None:
+    if plan.unreported_drift:
+        cause = f"is deployed, but differs from the file: {'; '.join(plan.unreported_drift)}"
         raise UnavailableError(f"revision {revision} of the fleet", cause)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:
-    """Show and return what has become of the data, including the writes that were lost."""
+    """Show and return the moves and restores of services' data, including any lost writes."""
     messages = []
     may_have_data = plan.state.fleet.data or plan.publication.declaration.backups.place
     if plan.list_lines() and options.wait_s and may_have_data:

@@ -12,6 +12,9 @@
 - A clone is also outdated if a release changes, and a submodule in its sources lacks the commit
   that the clone records for it.
 - An outdated clone adds a line to the plan, which needs confirmation like a removal.
+
+A *revision* is one applied version of the file, and records the `checkout` that it came from.
+`keeps_releases` says that this apply changes no service's release.
 """
 
 from __future__ import annotations

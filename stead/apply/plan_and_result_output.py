@@ -1,4 +1,7 @@
-"""Print a fleet's plan and the outcome of `stead apply`, as text or as JSON."""
+"""Print a fleet's plan and the outcome of `stead apply`, as text or as JSON.
+
+*Drift* is a difference between the file and the ring that no step resolves.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +58,7 @@ def show_result(
     """Print the outcome, and return the exit code."""
     place = f"; serving {summarize_names(addresses)}" if addresses else ""
     lines = [*setup.lines, *plan.list_lines()]
+    # A `record` line only announces a revision that changes nothing on the hosts.
     has_changes = any(line.action != RECORD_ACTION for line in lines)
     differs = bool(has_changes or plan.drift or setup.failures)
     if options.as_json:

@@ -4,6 +4,10 @@ Nothing here writes to the ring or changes what runs. A build is uploaded at onc
 depends on its package. plan/planner.py then chooses the steps.
 
 `fleet.plans` are the services' build recipes, and are unrelated to a `FleetPlan`.
+
+A *verdict* is a host's report on one group, which it has checked against its package. The *layout*
+says which hosts run which services, and the *declaration* is the file as the ring stores it.
+`written` is the file before any additions, and `options.may_undo` is set for a rollback.
 """
 
 from __future__ import annotations
@@ -62,15 +66,16 @@ def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> Bu
     """Read the file's backups, and find or build its releases."""
     state = target.ring.fetch_state(written.aws_roles)
     ring_checks.check_scope(written, state)
-    if any(
-        ring_checks.find_reference_errors(written, state)
-    ):  # The review names other mistakes too.
+    if any(ring_checks.find_reference_errors(written, state)):
+        # This raises one error that also lists the file's other mistakes.
         review_file(written, state, target.setup, is_rollback=options.may_undo)
     fleet = choose_versions(prepare_backups(target, written, state, options), state)
     releases = find_releases(target, fleet, state, options)
     if releases.lines and not options.dry_run:  # The ring may have changed during a build.
         earlier, state = state, target.ring.fetch_state(fleet.aws_roles)
-        if state.list_reachable() != earlier.list_reachable():  # Keys may be lost with a host.
+        if (
+            state.list_reachable() != earlier.list_reachable()
+        ):  # A lost host takes its secrets along.
             fleet = choose_versions(prepare_backups(target, written, state, options), state)
     return BuiltFleet(fleet=fleet.with_releases(releases.idents), releases=releases, state=state)
 
@@ -165,10 +170,11 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
     plan = build_plan(inputs)
     if not options.may_undo and not plan.obstacles:  # A rollback has no --rotate.
         refuse_all(find_ignored_values(ring, plan.secrets, is_dry_run=options.dry_run))
+    # An obstacle is an error that keeps the plan from running. A dry run only shows it.
     obstacles = map(with_next, plan.obstacles if options.dry_run else ())  # A real run is refused.
     return replace(
         plan,
-        undone=tuple(plan_undo(plan, options)),
+        undo_lines=tuple(plan_undo(plan, options)),
         notes=(
             *releases.notes,
             *completion.notes,
@@ -176,7 +182,7 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
             *plan.notes,
         ),
         drift=(*plan.drift, *releases.drift, *obstacles, *setup.drift),
-        unmet=(*plan.unmet, *releases.drift),
+        unreported_drift=(*plan.unreported_drift, *releases.drift),
     )
 
 

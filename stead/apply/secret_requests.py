@@ -8,6 +8,10 @@
 
 A value's *stamp* is the time at which it was set. An *excluded* reader is recorded as removed, and
 the remaining readers then encrypt the secrets again without it.
+
+A secret's *readers* are the hosts that can decrypt it, and its *keys* are the configuration keys
+under which it is stored. In a *locked* ring, changes need an operator's signature, and an AWS
+instance may run a group if it can read that group's *permit secret*.
 """
 
 from __future__ import annotations
@@ -146,6 +150,11 @@ class SecretRunner:
             self._ring.send_to(reader, request)
 
     def _begin_addition(self, action: AddHosts) -> None:
+        """Do the part of adding readers that the hosts cannot do after the publication.
+
+        That is either to lift an earlier exclusion with the operator's signature, or to add them
+        now.
+        """
         ring, group = self._ring, action.group
         if not action.is_immediate:
             ring.send(ExcludeReaders(group=group, allow=action.excluded))

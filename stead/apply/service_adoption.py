@@ -55,6 +55,7 @@ def take_over(ring: Ring, step: TakeOverServices) -> None:
     )
     _require_same_hosts(fleet, adopted, state, running)
     _align_secrets(ring, fleet, state)
+    # A declaration is a fleet file as the ring stores it. This one becomes the first revision.
     request = PublishFleet(declaration=adopted, expected_revision=0, summary=str(line), groups={})
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
 

@@ -2,6 +2,12 @@
 
 A role's table describes an IAM identity and an Auto Scaling group. The table in [fleet] has what
 all roles share.
+
+    [fleet]
+    aws = { account = "123456789012", region = "eu-west-1" }
+
+    [role.web]
+    aws = { hosts = 2, instance_type = "t3.small" }
 """
 
 from __future__ import annotations
@@ -48,13 +54,15 @@ class AwsSettings(Struct, frozen=True, kw_only=True):
 
 
 class AwsRole(Struct, frozen=True, kw_only=True):
-    """A role that the instances with an IAM role hold."""
+    """A role of the fleet, such as `web`, whose hosts are the instances with one IAM role."""
 
     name: str
     account: str
     iam_role: str
     instance_type: str = ""
-    numbers: Mapping[str, int] = {}  # The keys of NUMBER_LIMITS that the file sets.
+    # The keys of NUMBER_LIMITS that the file sets. While `stead apply` reduces a role, it adds
+    # `leaving_hosts`, the number of surplus instances that stay until their services have moved.
+    numbers: Mapping[str, int] = {}
     service_roles: tuple[str, ...] = ()  # The ARNs that its hosts may assume for services.
 
     @property
@@ -63,7 +71,7 @@ class AwsRole(Struct, frozen=True, kw_only=True):
 
     @property
     def present_hosts(self) -> int:
-        """`hosts`, and those that a stack still has although the file has given them up."""
+        """The number of instances that the stack has, including those that are to leave."""
         return self.hosts + self.numbers.get("leaving_hosts", 0)
 
     @property

@@ -105,7 +105,7 @@ FLEET_KEYS: Final = (
     *BACKUP_KEYS,
     *REBOOT_KEYS,
 )
-# These keys are not in a spec.
+# The keys of a [service] table that only a fleet file has. The others make up the service's spec.
 PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS, *DATA_KEYS)
 LOCAL_HOST: Final = "localhost"
 LOCAL_STATE_DIR: Final = ".stead"
@@ -616,7 +616,11 @@ def find_large_tables(fleet: FleetFile) -> Iterator[LimitError]:
 
 
 def list_role_uses(fleet: FleetFile) -> dict[str, set[str]]:
-    """Return the roles by table, without those that the proxy and the secrets take over."""
+    """Return the roles that each table uses.
+
+    The proxy and the secrets inherit the roles of services. Those are left out of their tables, so
+    that a misspelled role is reported only once.
+    """
     uses = {
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()

@@ -1,4 +1,8 @@
-"""Find the services that already run without a fleet file. See apply/service_adoption.py."""
+"""Find the services that already run without a fleet file. See apply/service_adoption.py.
+
+A first apply would replace them with new builds, so it *takes them over* as they are beforehand. A
+service's *members* are the hosts that run it, and its *plan* is its build recipe.
+"""
 
 from __future__ import annotations
 

@@ -90,15 +90,18 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
     fleet, state, present = inputs.fleet, inputs.state, listing.authority
     if not needs_certificates(fleet) or not present or _find_account(inputs, listing) is None:
         return None
+    # A backup is about to restore the certificates, and with them their CA.
     if any(step.documents for step in plan_restorations(inputs)):
         return None
     old, secrets = state.fleet.declaration, state.get_group(PROXY_GROUP).secrets
     present_id = identify_authority(present.directory, present.trust_anchor)
+    # An earlier apply may have staged a CA to which the hosts have not switched yet.
     staged = old.staged_authority
     pending = staged if staged is not None and staged.replaces == present_id else None
     name = fleet.certificates or DEFAULT_AUTHORITY
     # A pending switch has changed `old.certificates`, but not the CA.
     is_present_declared = pending.replaces_declared if pending else bool(old.certificates)
+    # No file has named the present CA, so it stays. `directory` is its ACME URL.
     if not (fleet.certificates or is_present_declared):
         name = present.directory
     trust_hash = hash_text(fleet.trusted_cas) if fleet.trusted_cas else ""
@@ -109,6 +112,7 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
         return None
     if state.fleet.format < FORMAT:
         raise build_format_error("the supervisor")
+    # The version names the secret with the staged account, and must never have been used.
     versions = [*map(find_staged_version, secrets), staged.version if staged is not None else 0]
     version = max(round(state.facts.now * 1000), max(versions) + 1)
     return StagedAuthority(

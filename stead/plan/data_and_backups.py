@@ -1,8 +1,16 @@
-"""Declare the services' data, and say what a file is going to do with it. These are pure functions.
+"""Plan the moves, restores and losses of services' data, and the changes to their backups.
 
 The hosts decide by themselves how a service gets its data, by the rules in
 supervisor/fleet/core/data_states.py. The plan only tells the operator beforehand. A
 *holder* is a host that has a service's current data.
+
+A *declaration* is a fleet file as the ring stores it. `old` is the published one, and `new` the one
+that this apply would publish. A service's `source` is its former name, from `data-from`, and the
+backups' `place` is their directory at `backup-to`. The data of a *host-bound* package cannot be
+used on another host.
+
+A line with `is_removal` needs the user's confirmation, even if it deletes nothing. So does a
+*risk*, a line that only warns.
 """
 
 from __future__ import annotations
@@ -16,7 +24,7 @@ from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import name_hosts, place_services
 from stead.plan.ring_state import RingState
-from stead.plan.starts_and_stops import find_successor
+from stead.plan.starts_and_stops import find_new_name
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
@@ -35,6 +43,10 @@ Needs = Mapping[str, PackageNeeds]  # By service, for the packages that have bee
 
 
 def _find_status(state: RingState, name: str) -> DataStatus | None:
+    """Return the hosts' report on a service's data, or None if it has no data.
+
+    Its `saved` is the time of the newest backup, or 0.
+    """
     return next((item for item in state.fleet.data if item.service == name and item.has_data), None)
 
 
@@ -43,13 +55,13 @@ def check_renames(fleet: FleetFile, new: Declaration, state: RingState) -> None:
     old, hosts = state.fleet.declaration, place_services(new, state)
     sources = {data.source for data in new.data.values()}
     for name in sorted(old.services.keys() - new.services.keys() - sources):
-        successor = find_successor(name, old, new)
-        if not successor or _find_status(state, name) is None:
+        new_name = find_new_name(name, old, new)
+        if not new_name or _find_status(state, name) is None:
             continue
-        entry = fleet.services[successor].data
+        entry = fleet.services[new_name].data
         if entry.source is None and not entry.is_disposable:
             raise ConflictError(
-                f"{fleet.source} [service.{successor}]",
+                f"{fleet.source} [service.{new_name}]",
                 f"looks like a new name for {name}, which has data; nothing was published",
                 next=f'to move the data, add data-from = "{name}"; to start empty, data-from = ""',
             )
@@ -119,18 +131,20 @@ def _plan_transfer(
     if source == name and hosts == place_services(old, state)[name]:
         return  # The file changes nothing about that.
     spec = fleet.services[name].spec
-    is_bound = spec.ident.name in HOST_BOUND_PACKAGES
+    is_host_bound = spec.ident.name in HOST_BOUND_PACKAGES
     if status is None:
+        # The ring knows of no data, but the backup location may have some, as after the loss of all
+        # hosts.
         backup = fleet.saved.get(name)
         is_running = bool(state.get_group(spec.service_group).members)
         if backup is not None and backup.has_data and not is_running:
             reason = f"its newest backup is of {clock.format_timestamp(backup.at)}"
-            action, reason = ("lose", BOUND_REASON) if is_bound else ("restore", reason)
-            yield PlanLine(action, subject, reason, targets, is_removal=is_bound)
+            action, reason = ("lose", BOUND_REASON) if is_host_bound else ("restore", reason)
+            yield PlanLine(action, subject, reason, targets, is_removal=is_host_bound)
         return
     if source == name and hosts.intersection(status.holders):
         return
-    if is_bound:
+    if is_host_bound:
         yield PlanLine("lose", subject, BOUND_REASON, targets, is_removal=True)
     elif holders := state.name_members(filter(state.is_reachable, status.holders)):
         yield PlanLine("move", subject, _describe_move(spec, holders, targets), targets)
@@ -217,6 +231,7 @@ def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[Pl
         before, after = old_hosts[name], new_hosts[name]
         # No host is responsible for the backups if that host is lost, or the service is stopped.
         writers = {status.backup_host} if status.backup_host else (before - after or before)
+        # The host that writes the backups leaves, or a new host could take over that task.
         if writers and (writers - after or after - before):
             yield plan_risk(
                 f"new backups of {name}",

@@ -1,4 +1,8 @@
-"""Turn a completed fleet file into its declaration, the form in which the ring stores it."""
+"""Turn a completed fleet file into its declaration, the form in which the ring stores it.
+
+The file is *completed* once it has its implied settings. The `layout` has its hosts with their
+member IDs, and `state.fleet.declaration` is the published declaration.
+"""
 
 from __future__ import annotations
 
@@ -141,7 +145,11 @@ def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
 def _list_receiving_keys(
     fleet: FleetFile, state: RingState, name: str, source: str
 ) -> tuple[str, ...]:
-    """Return the keys of a service's AWS roles, if it has ever changed its roles or its name."""
+    """Return the keys of a service's AWS roles, if it has ever changed its roles or its name.
+
+    The instances of a role share a key pair. Its public key identifies those that may receive the
+    service's data.
+    """
     previous, roles = state.fleet.declaration, fleet.services[name].roles
     recorded = previous.data.get(name, DeclaredData()).role_keys
     has_new_roles = name in previous.services and previous.services[name].roles != roles

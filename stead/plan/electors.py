@@ -14,6 +14,9 @@ supervisor/fleet/electors.py).
   that version holds until the file is applied again.
 
 An *instance* is an EC2 instance that has proved its role with the role's shared key.
+
+The *declaration* is the file as the ring stores it. `previous` are the electors in the published
+one, `declared` those in the next one, and `current` those that vote now.
 """
 
 from __future__ import annotations
@@ -123,6 +126,7 @@ def require_leader_to_stay(name: str, group: str, new: Declaration, state: RingS
         return
     hosts = place_services(new, state)[name]
     keeps_standby = any(map(state.is_reachable, hosts.intersection(facts.members)))
+    # Either the leader leaves the service, or there is none and a standby would remain.
     if facts.leader not in hosts and (facts.leader or keeps_standby):
         raise ConflictError(
             f"service {name}",
@@ -136,6 +140,7 @@ def plan_change(
 ) -> PlanLine | None:
     """Return the line that replaces the `previous` declaration, or None if nothing changes."""
     current = state.get_group(group).electors
+    # If the voters already match the file, only an outdated declaration can need a line.
     if differs(declared, current):
         before, reason = current, "they differ from the file"
     elif previous is None:

@@ -2,6 +2,9 @@
 
 This precedes the revision, and affects nothing that runs. The file's own secrets return through the
 plan for secrets.
+
+`fleet.saved` has the newest backup of each such service. A certificate consists of a secret and of
+a public *document* that describes it. The secret's *readers* are the hosts that can decrypt it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""A fleet's plan: the steps that `stead apply` runs, and what it tells the user about them."""
+"""A fleet's plan: the steps that `stead apply` runs, and what it tells the user about them.
+
+The steps are defined in plan_steps.py. Each has the *lines* that describe it, and the `publication`
+is the step that gives the ring the new revision of the file.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from stead.plan.ring_state import RingState
 from stead.plan.secrets.plan import SecretPlan
 from steadlib.errors import SteadError
 
-# A reader learns of a host before its secrets, and of those before the services that need them.
+# The plan lists the hosts first, then the lines of these steps, and then the services.
 SHOWN_AFTER_HOSTS: Final = (
     *(plan_steps.StoreSecrets, plan_steps.GrantSecretAccess, plan_steps.AwaitSecretReaders),
     *(plan_steps.DiscardCertificates, plan_steps.ShareCertificate),
@@ -28,23 +32,27 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     Attributes:
         secrets: The plan from which the steps for secrets come.
         steps: What the command does, in this order.
-        later_steps: What remains after those, for the hosts or for the next plan.
-        undone: The lines that confirm undoing commits which the user's clone lacks.
+        later_steps: The steps that are shown, but do not run now. With `--wait 0`, they are left
+            to the hosts or the next apply. After `TakeOverServices`, they are planned again.
+        undo_lines: The lines that ask for confirmation if the user's Git checkout is older than
+            the last applied one, so that this apply would undo a colleague's commits.
         risks: The lines that accept the consequences of the steps.
         has_unchecked_groups: Whether the package of a group could not be read.
-        drift: The differences that no step resolves.
-        unmet: Those of them that the hosts do not report, so that the command must fail for them.
+        drift: The differences between the file and the ring that no step resolves, such as an
+            unreachable host. They are shown as warnings.
+        unreported_drift: The part of `drift` that the hosts' own checks do not notice, such as a
+            release that the depot lacks. The command fails if it remains after the steps.
     """
 
     state: RingState
     secrets: SecretPlan
     steps: tuple[Step, ...]
     later_steps: tuple[Step, ...] = ()
-    undone: tuple[PlanLine, ...] = ()
+    undo_lines: tuple[PlanLine, ...] = ()
     risks: tuple[PlanLine, ...] = ()
     has_unchecked_groups: bool = False
     drift: tuple[str, ...] = ()
-    unmet: tuple[str, ...] = ()
+    unreported_drift: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
     @property
@@ -64,13 +72,14 @@ class FleetPlan(Struct, frozen=True, kw_only=True):
     def list_lines(self) -> list[PlanLine]:
         """Return the lines from which the text, the JSON and the confirmation are made."""
         steps = [step for step in self.steps + self.later_steps if isinstance(step, ShownStep)]
-        lines = list(self.undone)
+        lines = list(self.undo_lines)
         lines += _list_lines_of(steps, (TakeOverServices,))
         lines += self.publication.host_lines
         lines += _list_lines_of(steps, SHOWN_AFTER_HOSTS)
         lines += self.publication.service_lines
         lines += [line for step in steps for line in step.lines]
         lines += self.risks
+        # Several steps can share a line, and some lines were added twice above.
         distinct = {id(line): line for line in lines}  # Each stays where it first appears.
         return list(map(hide_placeholders, distinct.values()))
 

@@ -1,4 +1,12 @@
-"""Yield the plan's lines for the [fleet] and [role] tables, and for new signing keys."""
+"""Yield the plan's lines for the [fleet] and [role] tables, and for new signing keys.
+
+A *declaration* is a fleet file as the ring stores it. `old` is the published one, and `new` the one
+that this apply would publish. A line with `is_removal` needs the user's confirmation, even if it
+deletes nothing.
+
+Hosts install only packages that are signed with one of the `origin_keys`. Those come from the file,
+or belong to the `deployers`, the users and CI jobs that have built a release.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +29,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
 
     def list_settings(declaration: Declaration) -> dict[str, object]:
         keys = [parse_key(text) for text in declaration.origin_keys]
+        # The deployers' keys are not settings of the file, and get their own lines below.
         keys = [key for key in keys if str(key.key) not in declaration.deployers]
         return {
             "depot": declaration.depot_url or None,
@@ -38,6 +47,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
         if untrusted:
             reason += f"; hosts can no longer install packages of {summarize_names(untrusted)}"
         line = PlanLine("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
+        # On the first apply, the line reads "set fleet", without a reason.
         is_first = old == Declaration()
         yield replace(line, is_new=True, shown_reason="") if is_first else line
     elif old.depot_authority != new.depot_authority:
@@ -61,4 +71,4 @@ def list_untrusted_origins(old: Declaration, new: Declaration) -> list[str]:
     """Return the origins of declared services that lose their last declared key."""
     before, after = ({parse_key(text).key.name for text in item.origin_keys} for item in (old, new))
     used = {service.parse().ident.origin for service in new.services.values()}
-    return sorted(used & before - after)
+    return sorted(used & (before - after))

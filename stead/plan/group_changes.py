@@ -17,6 +17,10 @@ chosen `release`, the package's `secret_keys`, and an `edit` with two comparison
 
 An earlier change that is unfinished or has failed is *open*. It is left alone, unless the new
 change *takes it over*, as when the file edits one of its groups, or with --retry.
+
+A group's *standing* compares it with the last applied file: DRIFTED after a manual change, and
+UNDONE after a rollback. A *round* is one of the rollouts through which a password changes. A line
+with `is_removal` needs the user's confirmation, even if it deletes nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Yield the plan's lines for the hosts that a fleet file adds, removes, replaces or changes."""
+"""Yield the plan's lines for the hosts that a fleet file adds, removes, replaces or changes.
+
+A *declaration* is a fleet file as the ring stores it. `old` is the published one, and `new` the one
+that this apply would publish. It maps each *key* in [hosts], such as `root@web1`, to roles and to a
+*member ID*, the host's permanent identity. The ID is empty until the host has joined the ring.
+
+A line needs the user's confirmation if it takes something away (`is_removal`) or gives access
+(`is_grant`). Its `reason` goes into the JSON output, and the text has the shorter `shown_reason`.
+"""
 
 from __future__ import annotations
 
@@ -27,15 +35,16 @@ def plan_hosts(
 ) -> Iterator[PlanLine]:
     """Yield the lines that add, remove and replace hosts, and change their roles."""
     old = state.fleet.declaration
+    # The hosts of these roles can decrypt a secret.
     reader_roles = {role for key in fleet.secret_keys for role in key.roles}
     for group, roles in new.reader_roles.items():
         if state.get_group(group).secrets:
             reader_roles.update(roles)
-    # A host gets secrets if it has a reading role, and in a locked ring also permits to run
-    # services. Any member can report any hostname, so the user must confirm a host that neither SSH
-    # nor a member ID in the file has identified.
-    trusted = list_pinned(new, None if state.facts.is_locked else reader_roles)
-    trusted_by_name = trusted - {*new.hosts, *setup.member_ids.values()}
+    # A host gets secrets if it has a reading role, and in a *locked* ring, where changes need an
+    # operator's signature, every host gets permits to run services. Any member can report any
+    # hostname, so the user must confirm a host unless SSH has identified it, or its key is its ID.
+    privileged_ids = list_pinned(new, None if state.facts.is_locked else reader_roles)
+    unverified_ids = privileged_ids - {*new.hosts, *setup.member_ids.values()}
     for key in sorted({*old.hosts, *new.hosts}):
         before, after = old.hosts.get(key), new.hosts.get(key)
         lines: list[PlanLine] = []
@@ -43,9 +52,9 @@ def plan_hosts(
             reason = "is not in the file; this step deletes no data"
             lines.append(PlanLine("remove", f"host {key}", reason, is_removal=True))
         elif before is None or (after.member_id and not before.member_id):
-            lines.append(_plan_new_host(key, after, is_grant=after.member_id in trusted_by_name))
+            lines.append(_plan_new_host(key, after, is_grant=after.member_id in unverified_ids))
         elif before.member_id != after.member_id:
-            is_grant = after.member_id in trusted_by_name
+            is_grant = after.member_id in unverified_ids
             lines.append(_plan_replacement(key, before, after, must_verify=is_grant))
         if before is not None and after is not None:
             lines += plan_roles(f"host {key}", before.roles, after.roles)
@@ -98,17 +107,23 @@ def plan_roles(subject: str, before: Collection[str], after: Collection[str]) ->
 
 
 def list_host_findings(declaration: Declaration, state: RingState) -> list[Finding]:
-    """Return the file's hosts that are not known to run what the ring already declares."""
+    """Return the file's hosts that are not known to run what the ring already declares.
+
+    A *finding* is one such difference, for example a host that is unreachable or has not joined.
+    """
     roles, is_first = assign_roles(declaration, state), not state.fleet.revision
     hosts = [
         replace(
             host,
             roles=sorted(roles[member_id]),
+            # A host is current if it follows the latest revision. Before the first revision, no
+            # host can be behind.
             is_current=host.is_current or is_first,
         )
         for member_id, host in state.members.items()
         if roles[member_id] or (host.services and host.is_reachable)
     ]
+    # A member without roles has nothing to run, so its state is no finding.
     needed = {
         key: host
         for key, host in declaration.hosts.items()

@@ -1,4 +1,8 @@
-"""What a target has learned while it brought up a fleet's hosts, before the ring is planned."""
+"""What a target has learned while it brought up a fleet's hosts, before the ring is planned.
+
+A *target* is the place where a fleet runs: SSH hosts, AWS or this machine. A host's *key* is its
+line in [hosts], such as `root@web1`.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +22,12 @@ class OwnStack(Struct, frozen=True, kw_only=True):
 
 
 class HostSetup(Struct, frozen=True, kw_only=True):
-    """What has been learned about the hosts over SSH."""
+    """The facts about the hosts and the depot that the ring's state does not have."""
 
     member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
     hostnames: Mapping[str, str] = {}  # Likewise, the names that they have or will have.
     depot_url: str = ""
-    depot_authority: str = ""
+    depot_authority: str = ""  # The certificate of the CA that has signed the depot's.
     depot_host: str = ""  # The host that runs the depot, if the file does not choose one.
     lines: tuple[PlanLine, ...] = ()  # These have been shown, and run unless this is a dry run.
     failures: tuple[SteadError, ...] = ()  # The errors of the hosts that could not be set up.

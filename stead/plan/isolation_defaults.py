@@ -21,6 +21,8 @@ from supervisor.model.private_network import NETWORK_GROUP
 def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
     """Return the protection that a file asks for. `state` is None if there is no ring yet."""
     has_only_ssh_hosts = _has_only_ssh_hosts(fleet)
+    # `is_default` says that the fleet has been isolated by default from its first apply. That apply
+    # decides it, and later ones keep it.
     if state is not None and state.fleet.revision:
         is_default = state.fleet.declaration.protection.is_default
     else:

@@ -35,6 +35,8 @@ class PlanLine(Struct, frozen=True):
     # "last applied by alice", or with `undoes_manual_change`, "overwrites the change by alice".
     undoes: str = ""
     undoes_manual_change: bool = False  # Whether that change was made by hand, not by an apply.
+    # Whether the line needs confirmation. Besides deletions, that goes for anything that may lose
+    # data or availability, such as a rotation, an upgrade of a database or a risk.
     is_removal: bool = False
     is_grant: bool = False  # Whether it trusts a host because of the name that the host reports.
     advice: str = ""  # What to do instead of confirming the line.

@@ -3,6 +3,9 @@
 The command only links the hosts, which changes no traffic. Whether a service uses the tunnel is a
 field of its spec, so the hosts roll that out and back with the rest of the change.
 
+A service outside the tunnel uses its host's *ring address*. The *declaration* is the file as the
+ring stores it, and `chooses_addresses` says that one of its specs has `private_network`.
+
 The network is called `FLEET_NETWORK`, and identifies hosts by their member IDs. Its *peers* have
 links to each other, and a peer becomes a *user* once those are tested. A host that cannot be set up
 keeps its place, if it has one.
@@ -65,7 +68,11 @@ def list_default_groups(network: Network) -> tuple[str, ...]:
 
 
 def choose_addresses[Fleet: FleetFile](fleet: Fleet, state: RingState, *, is_on: bool) -> Fleet:
-    """Return the file with `private_network` in each spec whose group has another default."""
+    """Return the file with `private_network` in each spec whose group has another default.
+
+    `is_on` says whether the file wants the network. A spec that already states that value keeps it,
+    because dropping the key would change the spec again.
+    """
     default_groups: Collection[str] = ()
     may_have_network = bool(fleet.ssh_hosts) or state.fleet.declaration.protection.private_network
     if (is_on or may_have_network) and NETWORK_SERVICE not in fleet.services:

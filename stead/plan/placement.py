@@ -1,8 +1,7 @@
-"""Place a fleet file's services on its hosts, and plan the changes to both.
+"""Identify a fleet file's hosts in the ring, and decide which hosts run each service.
 
-The *declaration* is the file as the ring stores it. `state.fleet.declaration` is the published one
-(`old`), and declaration.py builds the next one (`new`). Each `plan_*` function compares the two, and
-yields the lines that `stead apply` shows. A host has three names:
+The *declaration* is the file as the ring stores it, and `state.fleet.declaration` is the published
+one. A host has three names:
 
     key         its line in [hosts], such as `root@web1` or `web1`
     name        the hostname that it reports to the ring
@@ -55,6 +54,8 @@ def identify_host(key: str, state: RingState) -> str:
     """Return the member ID for a key of [hosts], or "" if the host has never been seen."""
     pinned = state.fleet.declaration.hosts.get(key, DeclaredHost(())).member_id
     candidates = list_namesakes(key, state)
+    # A key keeps its pinned member unless the name now belongs only to others, as after a
+    # reinstall.
     if pinned in candidates or not candidates:
         return pinned
     if len(candidates) > 1:

@@ -5,6 +5,11 @@ their part. This module puts the parts in the order in which they run.
 
 The *declaration* is the file as the ring stores it: `old` is the published one, and `new` the next.
 A *bundled* package ships with Stead, as the proxy does.
+
+*Grants* and *removals* change which hosts can read a secret. A *risk* is a line that changes
+nothing, but needs confirmation. *Drift* is a difference from the file that no step resolves. A
+*takeover* adopts the services that ran before the first apply, and *logins* are the steps that need
+SSH.
 """
 
 from __future__ import annotations
@@ -99,6 +104,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         risks += plan_data_risks(fleet, new, state)
         risks += _plan_unchecked_settings(inputs, groups)
     else:
+        # No step has anything to show. A revision is then published only for a cause that gets a
+        # line here.
         declaration = _keep_derived_fields(new, state)
         lines = plan_other_causes(declaration, state, groups.edited)
         publication = replace(publication, declaration=declaration, service_lines=lines)
@@ -119,7 +126,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         secrets=secrets,
         has_unchecked_groups=bool(unchecked),
         drift=(*describe(findings), *secrets.drift, *electors.drift),
-        unmet=(*secrets.drift, *electors.drift),
+        unreported_drift=(*secrets.drift, *electors.drift),
         notes=(
             *suggest_members(new, state),
             *secrets.notes,
@@ -146,9 +153,11 @@ def _order_steps(
         steps += [plan_steps.AwaitHosts(wait_s=inputs.wait_s), *last_steps]
     else:
         later_steps += last_steps
+        # Without a wait, no later step would report the groups that stay rolled back.
         if undone := tuple(item for item in groups.findings if item.kind is Kind.UNDONE):
             steps.append(plan_steps.RefuseRolledBackGroups(findings=undone))
     steps += _plan_ending(inputs)
+    # The takeover runs alone, and the command then plans again.
     if takeover := _plan_takeover(inputs):
         return (takeover,), (*steps, *later_steps)
     return tuple(steps), tuple(later_steps)

@@ -1,4 +1,9 @@
-"""Find the services that would use the same port on one host."""
+"""Find the services that would use the same port on one host.
+
+A *verdict* is a host's report on one service group, with the ports that its package would use. A
+*draft* is the spec and configuration that the host is asked to check. `state.fleet.declaration` is
+the published fleet file, and `declaration` is the next one.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,10 @@ def build_removed_drafts(declaration: Declaration, state: RingState) -> dict[str
 def find_successors(
     declaration: Declaration, state: RingState, verdicts: Mapping[str, GroupVerdict]
 ) -> dict[str, tuple[str, ...]]:
-    """Return the services that take the data of each one, or its ports on a host that it leaves."""
+    """Return, for each service, the services that can start only once it has stopped.
+
+    They take over its data (`data-from`), or need one of its ports on a host that it leaves.
+    """
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(declaration, state)
     groups = {name: str(item.parse().service_group) for name, item in declaration.services.items()}

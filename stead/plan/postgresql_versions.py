@@ -6,6 +6,9 @@
   rules in supervisor/fleet/core/data_states.py.
 - The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
   the servers that have that version, or that configure that job.
+
+A *plan* is a build recipe, and its name gives the *variant*: `postgresql@17+vector` has version 17
+and the extension pgvector. `fleet.saved` has the newest backup of a service that the ring has lost.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A key's *present* version is the one that the published declaration names. The exception is a value
 that an operator has stored since with `stead config apply --secret`, which always has version 0.
+
+A *key* is a configuration key such as `db.password`, and each version of its value is stored under
+its own name. A value's *stamp* is the time at which it was set.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from supervisor.model.secrets.versions import name_version
 def find_present_version(state: RingState, group: str, key: str) -> int:
     facts, version = state.get_group(group), state.fleet.declaration.get_secret_version(group, key)
     first, declared = facts.secrets.get(key), facts.secrets.get(name_version(key, version))
+    # `first` is the value with version 0. It counts only if it is newer than the declared one.
     if first is None or declared is None or first.stamp <= declared.stamp:
         return version
     # The operator's value does not count if its configuration was rolled back.

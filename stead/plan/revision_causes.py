@@ -2,6 +2,9 @@
 
 These are the conditions under which supervisor/fleet/publisher.py writes a revision. The
 declarations are compared as a whole, so a new field needs no line to be announced.
+
+A *revision* is one published *declaration*, which is the fleet file as the ring stores it.
+*Permits* are the signed permissions that hosts need to run services in a locked ring.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Check a fleet file against the ring and the packages, before anything is published.
+"""Refuse a fleet file for the wrong ring, with broken binds, or with conflicting services.
 
 A *verdict* is a host's report on one group of the file, such as the ports that its package would
 use. The declaration in `state` is the ring's present one, and `declaration` is the new one.

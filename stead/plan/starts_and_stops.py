@@ -1,4 +1,12 @@
-"""Yield the plan's lines for the services that hosts load and unload."""
+"""Yield the plan's lines for the services that hosts load and unload.
+
+A *declaration* is a fleet file as the ring stores it. `old` is the published one, and `new` the one
+that this apply would publish. `place_services` returns the member IDs of the hosts on which it puts
+each service. A host that has not joined the ring yet has its key in [hosts] instead.
+
+A line with `is_removal` needs the user's confirmation, even if it deletes nothing. With `undoes`,
+it also names the user whose earlier change it overwrites.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +42,15 @@ def find_last_authors(state: RingState) -> dict[str, str]:
 def plan_services(
     new: Declaration,
     state: RingState,
-    successors: Mapping[str, Sequence[str]],
+    waiting_services: Mapping[str, Sequence[str]],
     *,
     is_taken_over: bool = False,
 ) -> Iterator[PlanLine]:
     """Yield the lines that load and unload services. group_changes.py plans their other changes.
 
-    `is_taken_over` says that the loaded services are adopted first, whatever their settings.
+    `waiting_services` has, for each service, those that can start only once it has stopped, because
+    they need its ports or data. `is_taken_over` says that an earlier step adopts the services that
+    already run, so that they need no line here.
     """
     old = state.fleet.declaration
     old_hosts, new_hosts = place_services(old, state), place_services(new, state)
@@ -52,13 +62,15 @@ def plan_services(
         leaving = before - after - never_joined
         if leaving or name not in new.services:
             reason = STOP_REASON
-            successor = find_successor(name, old, new)
-            if successor and new.data.get(successor, DeclaredData()).source != name:
-                reason += f", but are not copied to {successor}"
-            if name in successors:
-                names = summarize_names(successors[name])
+            new_name = find_new_name(name, old, new)
+            # `source` is the key `data-from`, without which a renamed service starts empty.
+            if new_name and new.data.get(new_name, DeclaredData()).source != name:
+                reason += f", but are not copied to {new_name}"
+            if name in waiting_services:
+                names = summarize_names(waiting_services[name])
                 reason += f"; on each host, it serves until {names} is about to start"
             hosts = state.name_members(leaving)
+            # If only the hosts' roles have changed, nobody's edit of the service is overwritten.
             undoes = "" if new.services.get(name) == old.services[name] else author
             yield PlanLine("stop", name, reason, hosts, undoes=undoes, is_removal=True)
         if name not in new.services:
@@ -85,7 +97,11 @@ def plan_services(
 def plan_inherited_stops(
     new: Declaration, state: RingState, removals: Collection[str]
 ) -> Iterator[PlanLine]:
-    """Yield the lines that unload the services which an earlier change was to remove."""
+    """Yield the lines that unload the services which an earlier change was to remove.
+
+    That change is unfinished or has failed, so neither declaration has the `removals` on these
+    hosts, but they still run there.
+    """
     old_hosts = place_services(state.fleet.declaration, state)
     new_hosts = place_services(new, state)
     for name in sorted(removals):
@@ -105,7 +121,7 @@ def plan_checks(name: str, old: Declaration, new: Declaration) -> Iterator[PlanL
         yield PlanLine("change", name, "its checks differ", changes=changes)
 
 
-def find_successor(name: str, old: Declaration, new: Declaration) -> str:
+def find_new_name(name: str, old: Declaration, new: Declaration) -> str:
     """Return the new service with the package of a removed one, which looks like a renaming."""
     spec = old.services[name].spec
     added = () if name in new.services else sorted(new.services.keys() - old.services.keys())

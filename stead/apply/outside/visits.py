@@ -3,6 +3,12 @@
 A host is visited at the address of its SSH login. Without a login, it is visited at its name in the
 file or its address in the ring, and only for what DNS does not lead to. If DNS leads to the fleet
 through a load balancer, a host's ports may be closed to this machine.
+
+A *site* is a domain that the fleet serves. Its `fingerprint` is that of its TLS certificate, if it
+has one. `has_front` says that a load balancer or a CDN is in front of the hosts.
+
+Each visit results in an *objection*, or in None if it has succeeded. An objection that is not
+`is_certain` may be due to this machine's network, and counts as unverified instead of failed.
 """
 
 from __future__ import annotations
@@ -62,6 +68,7 @@ def visit_balancer(url: str) -> Verdict:
 
 def _judge(results: Results) -> Verdict:
     now = clock.wall()
+    # A success is reported as the time at which it was observed.
     return judge_visits({key: result or now for key, result in results.items()}, now)
 
 

@@ -40,7 +40,7 @@ class OwnDepot(Protocol):
     authority: str
 
     def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
-        """Verify archives with `keys`, and upload those that the depot lacks.
+        """Verify archives with the public signing `keys`, and upload those that are missing.
 
         The release also joins `channel`, if that has no release of its package.
         """
@@ -49,7 +49,7 @@ class OwnDepot(Protocol):
 
 
 class HostAccess(Protocol):
-    """The fleet's SSH hosts. In both methods, `preferred` are the keys of those to try first."""
+    """The fleet's SSH hosts. `preferred` names those to try first, such as `root@web1`."""
 
     def find_copy(self, release: str, preferred: Sequence[str]) -> Archives | None: ...
     def log_in_to_any(self, preferred: Sequence[str]) -> Ssh: ...

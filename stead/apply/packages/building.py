@@ -36,7 +36,11 @@ AWS_ADVICE: Final = 'in [fleet], set aws.image = "ubuntu", or a builder with an 
 
 
 class BuildJob(Struct, frozen=True):
-    """The build of a service for a target. `hosts` has the service's hosts, by their keys."""
+    """The build of a service for a target.
+
+    `hosts` has the service's hosts, by their names in [hosts]. `held_packages` are dependencies
+    that must keep their version, such as the ICU library of a running PostgreSQL.
+    """
 
     fleet: FleetFile
     machines: BuildMachines
@@ -90,6 +94,7 @@ class BuildJob(Struct, frozen=True):
     def build(self, builder: Builder, *, force: bool) -> str:
         """Build the service's plan, and return the release."""
         plan = self.fleet.plans[self.service]
+        # The builder first fills in this shipped plan, as with the version of `postgresql@17`.
         if plan.is_included:
             return builder.build_included_plan(plan.text, force=force)
         return builder.build_application(force=force)

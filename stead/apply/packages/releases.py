@@ -15,6 +15,10 @@ A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as
 
 A *plan* is a service's build recipe. A `Build` records which release was built from which hash of
 the sources, and `Records` has the builds and the keys that have signed them.
+
+A plan is the user's own or *shipped* with Stead. Its sources have two hashes: `key` covers what the
+commit determines, and `local_hash` what may differ between clones, such as files that Git ignores,
+or the files of a shipped plan. A *pinned* release is one that the command names.
 """
 
 from __future__ import annotations
@@ -94,7 +98,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
 
 
 class Releases(Struct, frozen=True, kw_only=True):
-    """The outcome. A dry run shows `steps`, and a real run has already made them."""
+    """The outcome. A dry run shows `lines`, and a real run has already carried them out."""
 
     idents: Mapping[str, Ident] = {}  # By service.
     records: Records = Records()
@@ -130,7 +134,7 @@ def list_sources(records: Records, release: str) -> set[str]:
 
 
 class ReleaseFinder:
-    """The search for one file's releases. `systems` has each service's hosts, by their keys."""
+    """The search for one file's releases. `systems` has each service's hosts, by name."""
 
     def __init__(
         self,
@@ -309,6 +313,7 @@ class ReleaseFinder:
         return self._builds_by_hash[key]
 
     def _find_or_build(self, name: str, recorded: Build | None) -> Build | None:
+        """Return the recorded build if it can still be used, and otherwise promote or build one."""
         if name in self._options.rebuilt:
             return self._build(name, "--rebuild asks for it")
         if self._options.promotion is not None:
@@ -326,6 +331,8 @@ class ReleaseFinder:
             return self._build(name, f"neither the depot nor a host has {recorded.release}")
         if sources.unknown and not self._options.sandbox:  # The sandbox hides such files.
             return self._build(name, sources.unknown)
+        # This Stead ships another version of the plan. A new release would restart a database, so
+        # only a gain in safety is worth one.
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")
@@ -447,14 +454,14 @@ class ReleaseFinder:
         )
         release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
-        # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
+        # A first build may lock (pin) its downloads: it writes their versions into the plan.
         # Any other edit during the build would record the release under the wrong hash.
         edits = before.list_edits(after, with_pins=False)
         refuse_edits(name, before.omit_outputs(edits))
-        is_pinned = before.gains_only_conda_lock(after)
+        has_locked_downloads = before.gains_only_conda_lock(after)
         # Only a build in place writes ignored files. Any other edit needs another build.
         built = after if after.is_built_in_place else before
-        if after.files != before.files and not is_pinned:
+        if after.files != before.files and not has_locked_downloads:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
@@ -466,7 +473,7 @@ class ReleaseFinder:
                     f"{name} will be built again next time, because these files have changed: "
                     f"{summarize_names(late_edits)}; if the build writes them, let Git ignore them"
                 )
-            is_pinned = release == first_release and not edits
+            has_locked_downloads = release == first_release and not edits
         archives, keys = job.read_result(builder, release)
         for key_name, key in keys.items():
             # Two deployers that create their keys in the same second get the same name.
@@ -489,7 +496,8 @@ class ReleaseFinder:
             local_hash=built.local_hash,
             has_ignored_files=bool(built.local_files) and not after.is_shipped,
         )
-        if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
+        if has_locked_downloads:
+            # A CI job discards those edits, so the unedited sources must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)
             self._records = replace(self._records, builds=(unpinned, *self._records.builds))
@@ -529,7 +537,7 @@ class ReleaseFinder:
         )
         return fetch_collation(self._ring, server.members, request)
 
-    # --- Keys and steps
+    # --- Signing keys and the lines of the plan
 
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]

@@ -99,6 +99,7 @@ class Sources(Struct, frozen=True, kw_only=True):
         """Return whether a recorded release has everything that a build would package now."""
         # A clean clone lacks the ignored files that a build in place writes by itself.
         may_lack_them = self.is_built_in_place or not build.has_ignored_files
+        # The second hash is not compared for a shipped plan, or for such a clean clone.
         ignores_local_files = self.is_shipped or (may_lack_them and not self.local_hash)
         has_local_files = ignores_local_files or build.local_hash == self.local_hash
         return build.sources == self.key and has_local_files

@@ -4,6 +4,9 @@ The script needs neither Python nor a package index. To download from S3, it use
 Amazon Linux includes. On other systems, curl signs the request with the credentials of the
 instance's role. The credentials never appear on a command line, where other users could see them.
 The script reads the same environment variables as the AWS tools.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Define the load balancer resources that route requests to the hosts.
 
 These are a target group and either a new load balancer or a rule in an existing listener.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations
@@ -45,6 +48,8 @@ def build_balancer_resources(fleet: Fleet) -> dict[str, Resource]:
 def build_own_balancer(fleet: Fleet, settings: StackSettings) -> dict[str, Resource]:
     """Return the load balancer of a stack that `stead apply` manages, with its target groups."""
     actions = [build_forward_action(target.logical_id) for target in settings.targets]
+    # There are two targets while the service's port changes: the present one and the next. A
+    # listener for HTTPS that is added meanwhile starts with the next one.
     if settings.is_https_next:
         resources = build_new_balancer(fleet, actions[0], actions[-1])
     else:

@@ -3,6 +3,9 @@
 The *data stack* has the bucket and the volumes, and the *hosts stack* has everything else. The
 hosts can thus be deleted and created again, and find their data. Nothing ever leaves the data
 stack, so reverting the removal of a role also returns its volumes.
+
+The *record* has the settings from which the templates are built, and is stored in the metadata of
+the hosts stack. A *target* is the service to which the load balancer forwards.
 """
 
 from __future__ import annotations

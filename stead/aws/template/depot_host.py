@@ -6,6 +6,9 @@ a private DNS name and a volume that outlives the instance.
 
 The instance attaches the volume itself, because CloudFormation would create a new VolumeAttachment
 while the old one is still in use, and would delete the attachment while the file system is mounted.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations

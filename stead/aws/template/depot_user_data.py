@@ -2,6 +2,9 @@
 
 Any change to the script replaces the depot's instance, so it runs its programs through the entry
 points in supervisor/aws and supervisor/clouds, whose names never change.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Define the certificate and the DNS records of a fleet's domains."""
+"""Define the certificate and the DNS records of a fleet's domains.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
+"""
 
 from __future__ import annotations
 

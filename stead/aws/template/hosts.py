@@ -2,6 +2,10 @@
 
 The hosts form a ring. Each host runs a supervisor, the Stead process that manages its services and
 completes its Auto Scaling lifecycle hooks.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`. Each role of a fleet file has its own Auto Scaling group, and
+`fleet.qualify` puts the role's name before a logical ID.
 """
 
 from __future__ import annotations

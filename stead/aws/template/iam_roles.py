@@ -2,6 +2,10 @@
 
 Where AWS allows it, each permission is restricted to this ring, either by resource or by a tag
 condition. AWS does not support such restrictions for Describe and List calls.
+
+A *feature* is a table of that file, such as `ring-key`, which lists IAM actions. A *scope* is the
+resource and the condition of a statement. `fleet` has the template's options, and `fleet.role` is
+the role of a fleet file, such as `web`, whose hosts get the IAM role.
 """
 
 from __future__ import annotations

@@ -12,6 +12,9 @@ Resources are named after the public subnet of their zone. For `SubnetA`, the lo
     HostSubnetATable             route table of the private subnet
     HostSubnetARoutes            association of the private subnet with that table
     HostSubnetAWay               route from that table to a NAT gateway
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations

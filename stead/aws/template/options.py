@@ -1,7 +1,11 @@
-"""The validated options of `stead aws template`.
+"""The options of the CloudFormation template, with their defaults and their validation.
 
 A fleet is the EC2 hosts of one ring, together with their network and load balancer. It may include
 a depot.
+
+`stead aws template` fills `Fleet` from its command line, and `stead apply` from a fleet file. Only
+the latter sets `own_stack`. A *role* of a fleet file, such as `web`, gets its own Auto Scaling
+*group*, and `list_groups` returns a copy of the options for each.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Define a security group for each role of a stack that `stead apply` manages.
 
-A link opens all ports of one role to another. The ports follow from packages and settings, whose
+A *role* is one of the fleet file, such as `web`, and `group` has the template's options for it.
+
+A *link* opens all ports of one role to another. The ports follow from packages and settings, whose
 changes must not need a change of the stack.
 """
 

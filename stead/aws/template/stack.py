@@ -1,6 +1,11 @@
 """Assemble the CloudFormation template for the hosts of one ring.
 
 The same options always produce the same template.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`. Each role of a fleet file has its own Auto Scaling group, and
+`fleet.qualify` puts the role's name before a logical ID. In a stack of `stead apply`, the bucket
+and the volumes are in a second stack.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 User data must not contain secrets, because every process on the host can read it. A host gets the
 ring key either from Parameter Store, where the first host of a new ring creates it, or from a ring
 member that admits hosts by their IAM role.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations

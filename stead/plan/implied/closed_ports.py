@@ -2,6 +2,9 @@
 
 An isolated service can be reached through its domains, by the services that bind it, and from the
 sources in `publish`. A service with none of these may be a site whose file predates isolation.
+
+A `MissingLine` refuses the file until the user adds that line, or takes its alternative.
+`inputs.needs` has what each package declares, and `has_exports` says that it has a port.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ that a file states. A key that the user has chosen is never replaced by an impli
 
 A package's *needs* are what it declares about these things. A service's *choices* are the names and
 the port that were picked for it, which are recorded so that later applies keep them.
+
+A *refusal* is a mistake in the file. Most are a `MissingLine`, a choice that the user must state
+because no default is safe.
 """
 
 from __future__ import annotations

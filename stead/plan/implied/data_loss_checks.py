@@ -1,4 +1,11 @@
-"""Find the lines that a fleet file needs so that its services lose no data."""
+"""Find the lines that a fleet file needs so that its services lose no data.
+
+A `MissingLine` refuses the file until the user adds that line, or takes its alternative. There are
+two cases:
+
+- A service's files have vanished from a host (`emptied_on`), so it would refuse to start again.
+- A service would keep different data on each of its hosts, because nothing replicates it.
+"""
 
 from __future__ import annotations
 
@@ -66,6 +73,7 @@ def _count_hosts(inputs: Inputs, name: str) -> int:
 
 def _may_replicate(inputs: Inputs, name: str) -> bool:
     service, package = inputs.fleet.services[name], name_package(inputs.fleet, name)
+    # These servers, such as etcd, form a cluster and replicate by themselves.
     if package in HOST_BOUND_PACKAGES:
         return True
     # Every member of a site serves visitors, and Stead's Redis and MariaDB follow no leader.

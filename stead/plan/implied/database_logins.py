@@ -150,6 +150,7 @@ def _is_implied(inputs: Inputs, name: str, kind: str, server: str) -> bool:
         return False
     if inputs.is_chosen(name, (kind, "password")):
         return kind in choices.logins  # An SQL client keeps its names with another password.
+    # `is_provided` says that the service has had generated logins from its first start.
     if choices.is_provided or inputs.read_stored(name, (kind, "password")) is not None:
         return True
     declared = inputs.state.fleet.declaration.services.get(name)
@@ -183,6 +184,7 @@ def _replace_generic_names(service: str, declared: NeededLogin) -> tuple[str, st
     """Return the names for a new login: ("app", "app") becomes ("shop", "shop")."""
     own_name = service.replace("-", "_")  # SQL accepts this name without quotes.
     user, database = declared.user, declared.database
+    # A package without a database key uses the database that is named after its user.
     may_rename_database = declared.may_rename_database or database not in RESERVED_NAMES
     follows_user = not declared.has_database_key
     if not may_rename_database or (follows_user and not declared.may_rename_database):

@@ -1,7 +1,8 @@
 """Derive accounts, databases and passwords from the logins that services declare.
 
-database_logins.py finds each server's *clients*. One whose login is *implied* gets a generated password,
-which is stored in its own group and in the server's. No two clients can read each other's data:
+database_logins.py finds each server's *clients*. One whose login is *implied* gets a generated
+password, which is stored in its own group and in the server's. No two clients can read each other's
+data:
 
 - On an SQL server, each client gets an account with a private database. Clients share one only if
   the [config] table of each names the same account.
@@ -233,6 +234,7 @@ def _imply_replication(inputs: Inputs, server: str) -> Iterator[Implied]:
     spec = inputs.state.get_group(inputs.get_group(server)).spec
     was_standalone = spec is not None and parse_spec(spec).topology is not Topology.LEADER
     has_password = inputs.read_stored(server, (REPLICATION_KEY,)) is not None
+    # `is_provided` says that the server has had generated passwords from its first start.
     if not (inputs.get_choices(server).is_provided or has_password or was_standalone):
         return
     # The standbys connect even if no service does.

@@ -1,4 +1,9 @@
-"""Refuse to delete a database account from a server on which it would keep its login."""
+"""Refuse to delete a database account from a server on which it would keep its login.
+
+An older release of a shipped SQL server lacks `disables_accounts`: it ignores that an account has
+left its configuration. An account is *stored* in the ring now, and stays if the file *states* or
+*implies* it, or if the user has set its password by hand.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 A new cluster gets a generated password. Authentication would lock out the clients of a cluster that
 already runs without it, so that cluster's file must state the choice.
+
+A key is *chosen* if the user has set it, in the file or by hand, and *stored* if the service runs
+with it now. A `MissingLine` refuses the file until the user adds that line, or takes its
+alternative.
 """
 
 from __future__ import annotations

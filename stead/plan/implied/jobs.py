@@ -1,4 +1,9 @@
-"""Keep a scheduled job that runs on several hosts from moving to one host unasked."""
+"""Keep a scheduled job that runs on several hosts from moving to one host unasked.
+
+Without the key `jobs`, a job runs once for the whole service. A service that is declared to run it
+on each host would change silently, so its file must state the choice. A `MissingLine` refuses the
+file until the user adds that line, or takes its alternative.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +36,7 @@ def keep_repeated_jobs[Fleet: FleetFile](fleet: Fleet, state: RingState) -> Flee
         {
             name: dataclasses.replace(fleet.services[name].spec, jobs=JobMode.EACH_HOST)
             for name, group in _list_changing_services(fleet, state)
+            # None means that the hosts cannot tell, which counts as having such a job.
             if has_failed_change or state.get_group(group).has_job_on_several_hosts is not False
         }
     )

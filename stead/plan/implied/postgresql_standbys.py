@@ -4,6 +4,14 @@ With *synchronous* replication, a commit is acknowledged once a standby has it t
 loses none. The package arranges that by itself. A release of the shipped plan that does not is
 built again, and any other such release needs a choice in the file. A group that is synchronous
 stays so if it keeps or gets such a release, as it can with a rollback or a promotion.
+
+`inputs.needs` has what each package declares. A key's value is *stated* in the file, *stored* in
+the ring, or *chosen* by the user in either place. `inputs.offer` implies a value unless the user
+has chosen one. A `MissingLine` refuses the file until the user adds that line, or takes its
+alternative.
+
+`chooses_standbys` says that a release arranges synchronous replication by itself. For any other
+one, the setting `synchronous_standby_names` does that.
 """
 
 from __future__ import annotations

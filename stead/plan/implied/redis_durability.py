@@ -2,6 +2,11 @@
 
 All of them do, except those with disposable data. A package that lacks the setting is built again
 once the file states `durable = true`, because the new release restarts the server.
+
+`inputs.needs` has what each package declares. A key's value is *stated* in the file, *stored* in
+the ring, or *chosen* by the user in either place. `inputs.offer` implies a value unless the user
+has chosen one. A `MissingLine` refuses the file until the user adds that line, or takes its
+alternative.
 """
 
 from __future__ import annotations
@@ -30,6 +35,7 @@ def find_durability_lines(inputs: Inputs) -> Iterator[MissingLine]:
         if not keeps_release or not _lacks_setting(inputs.fleet, inputs.state, name):
             continue
         chosen = {key: inputs.read_chosen(name, (key,)) for key in (DURABLE_KEY, "save")}
+        # The published release lacks the setting, but the one in this apply may have it.
         is_rebuilt = inputs.needs[name].can_be_durable
         is_decided = accepts_lost_writes(chosen) or inputs.read_stated(name, (DURABLE_KEY,))
         if not (is_rebuilt or is_decided or service.data.is_disposable):

@@ -6,6 +6,9 @@
   instances of a role share, or through *reader rules*, which admit an IAM role.
 - A *grant* runs just before the declaration is published, and a *removal* once the hosts have
   converged.
+
+A *reader* can decrypt a secret. In a *locked* ring, changes need an operator's signature, and an
+instance may run a group only if it can read the group's *permit secret*.
 """
 
 from __future__ import annotations
@@ -48,7 +51,8 @@ class Destination(Struct, frozen=True, kw_only=True):
 class StoreValue(Action, frozen=True, kw_only=True):
     value: NewValue | CopiedValue
     destinations: tuple[Destination, ...]
-    takes_effect: bool = False  # Only a permit secret does, which is therefore a grant.
+    # Whether storing the value already changes something. That holds only for a permit secret.
+    takes_effect: bool = False
 
 
 class AddHosts(Action, frozen=True, kw_only=True):

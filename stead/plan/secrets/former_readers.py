@@ -7,6 +7,10 @@ it runs the service by hand, or is unreachable and may still run it.
 
 The hosts remove such readers by themselves where they can, by the same rules as this module
 (supervisor/fleet/secrets/rules.py). The command finishes whatever is left after its wait.
+
+A *reader* is a host that can decrypt a secret, and a *key* is the configuration key under which the
+secret is stored. `access` has the readers that the file wants, and `access.facts` the present ones.
+A `Departure` says whether a reader can go now (DUE), after unloading the service, or not at all.
 """
 
 from __future__ import annotations

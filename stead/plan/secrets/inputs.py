@@ -7,6 +7,10 @@ host only claims gives it no access. Readers are identified by their IDs.
 A host *claims* a role with `--role` or an EC2 tag, which nothing verifies. An AWS instance instead
 proves its role with the *role key* that the role's instances share, or is admitted by *reader
 rules*, which name its IAM role.
+
+A secret's *keys* are the configuration keys that share its value, and a value's *stamp* is the time
+at which it was set. In a *locked* ring, changes need an operator's signature, and an instance may
+run a group only if it can read the group's *permit* secret.
 """
 
 from __future__ import annotations
@@ -177,6 +181,8 @@ def _build_access(
         keeper = min(candidates, default=state.facts.member_id)
     facts = _omit_lost_versions(inputs, group, state.get_group(group))
     role_keys = frozenset(state.list_role_keys(roles))
+    # Such a group is no service. It only holds the key and the credentials for one service's
+    # backups.
     if is_key_group(group):
         facts = _omit_former_locations(facts, declared_keys, hosts | role_keys)
     return GroupAccess(

@@ -7,6 +7,10 @@ themselves again when their role regains it. Readers that an operator has added 
 A *role key* is a key pair that all instances of one role share. A *reader rule* admits the
 instances that prove a certain IAM role. In a locked ring, the readers of a group's *permit secret*
 may run the group, which is how unlisted instances get their permits.
+
+A *reader* can decrypt a group's secrets, and an *excluded* one is recorded as removed. `access` has
+the readers that the file wants, and `access.facts` the present ones. A ring is *locked* if its
+changes need an operator's signature.
 """
 
 from __future__ import annotations

@@ -10,6 +10,10 @@
 
 Elsewhere, a *key* is the configuration key under which a secret is stored. An *excluded* reader is
 recorded as removed, and an *obstacle* is a reason why the file cannot be applied.
+
+A *reader* can decrypt a secret. `access` has the readers that the file wants, and `access.facts`
+the present ones. In a *locked* ring, changes need an operator's signature, and a host needs a
+*permit* to run a group. *Drift* is reported, but does not stop the apply.
 """
 
 from __future__ import annotations

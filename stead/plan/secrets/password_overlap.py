@@ -19,6 +19,10 @@ changes. It acts as their role, so `current_user` and the owner of new objects s
 
 The rounds follow from what the server accepts now, so they also finish or reverse an earlier change
 that has stopped halfway. A server never accepts three passwords, so a third one must wait.
+
+A secret's *keys* are the configuration keys that share its value, and a value's *stamp* is the time
+at which it was set. *Wanted* settings are those of the file, and *present* ones those of the ring.
+`needs` has what a package declares, such as `has_second_password`.
 """
 
 from __future__ import annotations
@@ -52,7 +56,7 @@ class Overlaps(Struct, frozen=True, kw_only=True):
 
     interim_configs: dict[str, tuple[str, ...]] = {}
     servers: dict[str, tuple[str, ...]] = {}  # The groups that must change before a client.
-    hurried_groups: frozenset[str] = frozenset()  # Their old and new values cannot overlap.
+    hurried_groups: frozenset[str] = frozenset()  # They must switch without an overlap.
     risks: tuple[PlanLine, ...] = ()
 
 
@@ -159,6 +163,7 @@ class SharedSecret:
     def _find_switchable_user(self, key: SecretKey) -> str:
         """Return the role of PostgreSQL that has this password, if its clients can all leave it."""
         needs, path = self._find_needs(key.group), key.key.split(".")
+        # Only a release that disables deleted accounts can retire the interim login afterwards.
         if needs is None or _get_kind(needs) != POSTGRESQL or not needs.disables_accounts:
             return ""
         if len(path) != 3 or (path[0], path[2]) != ("accounts", "password"):

@@ -2,6 +2,9 @@
 
 The declaration pins each listed name to a member ID, and in an unlocked ring any token can rewrite
 it. A new reader's ID must therefore be confirmed by SSH, by the file, or by a unique member name.
+
+A *reader* can decrypt a secret. A locked ring needs no such check, because an operator has signed
+its *declaration*, the file as the ring stores it.
 """
 
 from __future__ import annotations

@@ -13,6 +13,10 @@ secrets that their author reads.
 - In a locked ring, the readers of a group's *permit secret* may run the group, so the same rules
   also give the instances their permits.
 - The file deletes only rules that it has written. A service whose secrets it omits keeps its rules.
+
+A *reader* can decrypt a group's secrets. `access.rules` is the text that the file wants, and
+`access.facts.rules` the stored one. A ring is *locked* if its changes need an operator's signature.
+Otherwise, rules are set only through the control socket of a reader (`inputs.sockets`).
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ value is encrypted for named readers, and never for a host that the file removes
 A secret's *keys* are the configuration keys that share its value. A value's *stamp* is the time at
 which it was set. Keys that were stored together have the same stamp, so the command can compare
 them without reading a value.
+
+A *reader* can decrypt a secret. `access` has the readers that the file wants for a group, and
+`access.facts` the present ones. A *return* is a rollback to an earlier value.
 """
 
 from __future__ import annotations

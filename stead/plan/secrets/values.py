@@ -14,6 +14,9 @@
 A secret's *keys* are the configuration keys that share its value, such as `db.default:password` and
 `web.default:db.password`. If the file adds the second one, it gets a copy of the first. A value's
 *stamp* is the time at which it was set. A copy keeps it, so equal stamps mean equal values.
+
+A *reader* is a host that can decrypt a value. Each *version* of a value is stored under its own
+name, and version 0 has the key's plain name.
 """
 
 from __future__ import annotations
@@ -111,6 +114,8 @@ class ValuePlanner:
     def _plan_secret(self, name: str, secret: SecretEntry) -> Planned[StoreValue]:
         """Plan the values for one secret's keys."""
         lacking = self.list_lacking_keys(name, secret)
+        # A permit secret has no meaningful value: an AWS instance that can read it may run the
+        # group.
         is_permit = secret.keys[0].key == PERMIT_SECRET
         if not secret.is_for_backups and not is_permit:  # A rollback may have chosen a stored one.
             lacking = [key for key in lacking if self._inputs.find_version(key) is None]

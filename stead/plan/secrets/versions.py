@@ -9,6 +9,9 @@ nothing, and the revision then refers to it. The first of these rules that fits 
 4. The key keeps its present version.
 
 The secrets for backups have no versions, because their keys are already named after their values.
+
+A *key* is a configuration key such as `db.default:password`. Version 0 is stored under the key's
+own name, and a value's *stamp* is the time at which it was set.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@
 
 Each step follows from the state of AWS and of the ring, so repeating the command resumes it. If the
 ring's instances come from a stack that Stead has not created, only the third step is taken.
+
+The *settings* are the part of the file that determines the two CloudFormation stacks, and the
+`record` has those that are deployed. An instance is *outdated* if it was started with other
+settings, such as another image. The *contact* is the instance that receives the ring's requests.
 """
 
 from __future__ import annotations
@@ -77,6 +81,7 @@ def apply_through(
     depot: SshDepot | None = None,
     stack: CloudStack | None = None,
 ) -> int:
+    """Apply a file to the ring of the instances, and return the exit code. This is step 3."""
     if not options.dry_run:
         connections.lock([connections.contact], "apply")
     machines = BuildMachines(
@@ -137,7 +142,9 @@ class StackApply:
         try:
             return self._apply_to_ring(self._connections, planned)
         except SteadError:
-            if self._change is not None:  # The failure may concern another service.
+            # Step 4 will not switch the load balancer to a new port now. The service behind it may
+            # use that port all the same, because the failure can concern another service.
+            if self._change is not None:
                 self._change.follow_target()
             raise
 
@@ -181,6 +188,7 @@ class StackApply:
 
     def _check_file(self, state: RingState | None) -> list[PlanLine]:
         """Reject an invalid file before anything changes, and return the lines of a new ring."""
+        # The bucket may not exist yet, and its name does not matter for these checks.
         fleet = imply_from_stack(self._fleet, self._settings, "s3://bucket")
         refuse_unprotected_data(fleet, state, needs={})
         if state is None:
@@ -260,6 +268,7 @@ class StackApply:
         return planned
 
     def _prepare(self, outdated: dict[str, list[str]]) -> None:
+        """Let the stacks grow, and replace the outdated instances. This is step 2."""
         if self._change is not None:
             self._change.grow()
         for role in self._settings.roles:

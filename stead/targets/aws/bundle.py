@@ -1,4 +1,8 @@
-"""Choose the host bundle that a stack's instances install, and upload it to the fleet's bucket."""
+"""Choose the host bundle that a stack's instances install, and upload it to the fleet's bucket.
+
+The *bundle* is the archive of Stead itself. It is either a published release, or is built on this
+machine from two parts, the base and the reverse proxy.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +34,7 @@ class HostBundle:
     def __init__(self, cleanup: ExitStack, arch: str, recorded: Bundle | None) -> None:
         self._sources, self._machine = Sources(cleanup), MACHINES[arch]
         installed = recorded.release if recorded else ""
+        # Describe the stack as a host, so that it gets the release that an SSH host would get.
         survey = Survey(
             system="Linux",
             cpu_architecture=self._machine,

@@ -1,4 +1,8 @@
-"""Wait for the instances of a fleet's stack, and replace or remove some of them."""
+"""Wait for the instances of a fleet's stack, and replace or remove some of them.
+
+The *contact* is the instance that receives the requests for the whole ring. An instance counts for
+its role once it has proved that it has the key which that role's instances share.
+"""
 
 from __future__ import annotations
 
@@ -79,6 +83,7 @@ def connect_when_ready(account: Account, fleet: FleetFile, depot_url: str) -> It
 
 
 def find_delay(connections: Connections, depot_url: str) -> str:
+    """Return why the fleet is not ready yet, or "" if it is."""
     contact = connections.contact
     if reason := describe_missing(connections.fleet, connections.read_state(contact)):
         return reason

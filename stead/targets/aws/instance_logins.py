@@ -122,6 +122,7 @@ class Instances(ExitStack):
 
     def log_in(self, instance_id: str) -> Ssh:
         instance = self.instances.get(instance_id)  # The depot is not among them.
+        # Only the instances that `stead apply` has created have `settings`, and the read-only user.
         is_restricted = self._is_read_only and instance is not None and bool(instance.settings)
         user = instance.user if instance else get_image_user(self._fleet)
         user = PLAN_USER if is_restricted else user

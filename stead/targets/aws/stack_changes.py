@@ -1,8 +1,18 @@
-"""Plan and make the changes to the two stacks of a fleet (see aws/template/data_and_hosts_stacks.py).
+"""Plan and make the changes to the two CloudFormation stacks of a fleet.
 
-The plan shows the change set that leads to the file. The stacks get there in two steps: they grow
-before the services change, and shrink afterwards. Neither step replaces or deletes a resource that
-the plan has not listed.
+The *data stack* has the bucket and the volumes, and never loses a resource. The *hosts stack* has
+the network, the instances, the depot and the load balancer. Its template's metadata has a *record*
+of the settings from which it was built.
+
+The services move only after the stacks have changed, so an apply calls `StackChange` twice:
+
+    grow()     deploys `first_settings`: what the file asks for, and what is still in use
+    (the hosts apply the file)
+    shrink()   deploys `settings`: only what the file asks for
+
+For example, if the file replaces the role `web` with `app`, `first_settings` has both. The plan
+shows the change set that leads to `settings`. Neither call replaces or deletes a resource that the
+plan has not listed.
 """
 
 from __future__ import annotations
@@ -66,7 +76,7 @@ class FleetStacks:
         if self.data is None:
             return None
         template: Template = cloudformation.fetch_template(self._account, self.data)
-        read_mark(self.data_name, template)
+        read_mark(self.data_name, template)  # This refuses a stack that Stead has not created.
         return template
 
     def require_unchanged(self, name: str) -> None:
@@ -96,10 +106,7 @@ class FleetStacks:
 
 
 class StackChange:
-    """The way from the present stacks through `first_settings` to `settings`.
-
-    The constructor only plans.
-    """
+    """One change of the stacks. The constructor only plans, and puts the result in `lines`."""
 
     def __init__(
         self,
@@ -116,6 +123,7 @@ class StackChange:
             require_same_network(old.settings, settings)
         else:
             self._require_free_role_names()
+        # The bundle is the archive of Stead that new instances install.
         self._bundle = HostBundle(cleanup, settings.arch, old.bundle if old else None)
         self._record = StackRecord(
             settings=settings, bundle=self._bundle.bundle, depot_image=self._choose_depot_image()
@@ -124,6 +132,8 @@ class StackChange:
         self._confirmed: set[str] = set()  # The resources that may be replaced or deleted.
         self.lines = [*self._plan_data(), *self._plan_hosts()]
         self.lines += stack_lines.describe_sizes(old.settings if old else None, settings)
+        # A link is a security group rule between two roles. A service that moves to another role
+        # needs some that neither the old nor the new settings have.
         self.lines += stack_lines.describe_temporary_links(
             old.settings if old else settings, first_settings, settings
         )
@@ -203,7 +213,12 @@ class StackChange:
         self._deploy_hosts(replace(self._record, settings=self._first_settings))
 
     def follow_target(self) -> None:
-        """Forward the requests to the next target group if the service has left the present one."""
+        """Forward the requests to the next target group if the service has left the present one.
+
+        When the port behind the load balancer changes, `grow` adds a second target group and
+        `shrink` switches to it. A failed apply never shrinks, and calls this instead, because the
+        service may have changed its port all the same.
+        """
         account, outputs, record = self._account, self._current.outputs, self._current.record
         if record is None or (old := record.settings).next_target is None:
             return
@@ -213,8 +228,11 @@ class StackChange:
             self._deploy_hosts(replace(record, settings=new))
 
     def shrink(self) -> None:
+        """Delete what the file no longer has, now that the services have left it."""
         outputs = self._current.outputs
         for role in self._first_settings.roles:
+            # A role with volumes has one host in each zone. If it loses some of its hosts, those in
+            # the first zones must be the ones that stay.
             if role.volume_gib and 0 < role.hosts < role.present_hosts:
                 group, zones = outputs[f"{role.id_prefix}Group"], outputs["Zones"].split(",")
                 instance_lifecycle.vacate_zones(

@@ -1,4 +1,7 @@
-"""Describe the changes of a fleet's stacks and instances as the lines of a plan."""
+"""Describe the changes of a fleet's stacks and instances as the lines of a plan.
+
+A line with `is_removal` or `is_grant` needs the user's confirmation.
+"""
 
 from __future__ import annotations
 
@@ -67,6 +70,10 @@ def describe_sizes(old: StackSettings | None, new: StackSettings) -> Iterator[Pl
 def describe_temporary_links(
     old: StackSettings, first: StackSettings, new: StackSettings
 ) -> Iterator[PlanLine]:
+    """Yield the security group rules that exist only while services move between roles.
+
+    `first` has the settings of the stack during that time. A link is a pair of roles.
+    """
     for client, server in sorted(set(first.links).difference(old.links, new.links)):
         yield PlanLine(
             "change", f"security group of {server}", f"admit {client} while services move"

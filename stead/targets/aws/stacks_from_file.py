@@ -1,4 +1,9 @@
-"""Derive the settings of a fleet's stacks from its file, and what the stacks imply for the file."""
+"""Derive the settings of a fleet's stacks from its file, and what the stacks imply for the file.
+
+A *link* lets the instances of one role connect to those of another. The *target* is the one service
+to which the load balancer forwards. An apply first deploys the result of `keep_until_applied`,
+which has both the old and the new resources, and drops the old ones once the services have moved.
+"""
 
 from __future__ import annotations
 
@@ -141,7 +146,9 @@ def keep_until_applied(
     roles = {role.name: role for role in old.roles}
     roles |= {role.name: keep_hosts(roles.get(role.name, role), role) for role in new.roles}
     target, next_target = keep_target(old, new.target)
-    public = new if new.domains else old
+    public = new if new.domains else old  # Removed domains keep their certificate for now.
+    # If the port changes while HTTPS is added, the new listener can use the next target at once,
+    # because it has no visitors yet (`is_https_next`).
     gains_https = new.has_certificate and not old.has_certificate
     is_moving = bool(target and new.target and target.port != new.target.port)
     keeps_https_next = old.is_https_next and public.has_certificate

@@ -196,6 +196,7 @@ class LocalMachine:
 
     def adopt_services(self) -> None:
         """Start a supervisor for any services that have outlived one that was killed."""
+        # `held` has a record of each service process that may still be running.
         if self.read_supervisor_build() is None and any(self.root.sup.glob("held/*")):
             self.start_supervisor()
 

@@ -1,7 +1,9 @@
 """Give a fleet's SSH hosts the reverse proxy, the tunnel and `nft`, and upgrade the first two.
 
-These programs come with Stead, not from a depot. A *survey* is what a script has found on a host,
-which is named by its *entry* in [hosts]. Releases are timestamps, so they compare as strings.
+These programs come with Stead, not from a depot. The *tunnel* links the hosts in a private network.
+
+A *survey* is what a script has found on a host, which is named by its *entry* in [hosts].
+Releases are timestamps, so they compare as strings.
 """
 
 from __future__ import annotations

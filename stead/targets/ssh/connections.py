@@ -243,7 +243,10 @@ class Connections(ExitStack):
         return RingState.build(facts, host.send(GetFleet()))
 
     def lock_fleet(self, entries: Collection[str], command: str) -> None:
-        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held."""
+        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held.
+
+        A separate agent holds it on each host, because the ordinary one is closed for an upgrade.
+        """
         if self.is_fleet_locked:
             return
 

@@ -2,6 +2,9 @@
 
 plan/leaving_hosts.py decides which ones `stead apply` takes out. A host is named by its *entry* in
 [hosts], such as `root@web1`, and in the ring by its member ID.
+
+The *contact* is the host that receives the requests for the whole ring. In a fleet with AWS roles,
+`key_copy` stores the ring key where new instances find it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Carry out the steps of a plan that need root logins to a fleet's SSH hosts."""
+"""Carry out the steps of a plan that need root logins to a fleet's SSH hosts.
+
+A host's *entry* is its line in [hosts], such as `root@web1`. To *link* hosts is to connect them
+with the private network's tunnels. `key_copy` stores the ring key where new AWS instances find it.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 `link` runs before the revision is published, and `unlink` once the hosts follow it. Both can be
 repeated. Neither changes the address of a running service, unless its host joins a network that the
 service already uses elsewhere. stead/plan/network_plan.py has the rules.
+
+A host with a tunnel is a *peer*, and becomes a *user* of the network once its links are tested. A
+service outside the network uses its host's *ring address*.
 """
 
 from __future__ import annotations

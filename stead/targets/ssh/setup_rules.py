@@ -1,4 +1,9 @@
-"""Decide which hosts may form a fleet's ring, and what their setup changes."""
+"""Decide which hosts may form a fleet's ring, and what their setup changes.
+
+A *survey* is what a script has found on a host. All members of a ring have its *ring key*, which is
+replaced when a host is expelled. A host keeps the names of its former keys, so those show which
+ring it has been in.
+"""
 
 from __future__ import annotations
 
