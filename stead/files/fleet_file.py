@@ -38,7 +38,7 @@ from stead.files.aws_roles import (
     parse_aws_role,
     parse_aws_settings,
 )
-from stead.files.data_keys import (
+from stead.files.backup_and_data_settings import (
     BACKUP_KEYS,
     DATA_KEYS,
     BackupEntry,
@@ -46,11 +46,11 @@ from stead.files.data_keys import (
     parse_backups,
     parse_data,
 )
+from stead.files.combined_errors import refuse_all
 from stead.files.environment_tables import select_environment
 from stead.files.inherited_addresses import KeyPath, list_inherited_addresses
 from stead.files.plan_source import PlanSource, parse_plan
-from stead.files.reboot_keys import REBOOT_KEYS, parse_reboots
-from stead.files.refusals import refuse_all
+from stead.files.reboot_settings import REBOOT_KEYS, parse_reboots
 from stead.files.sites import (
     SITE_KEYS,
     SiteEntry,
@@ -105,7 +105,7 @@ FLEET_KEYS: Final = (
     *BACKUP_KEYS,
     *REBOOT_KEYS,
 )
-# These keys are not in a spec.
+# The keys of a [service] table that only a fleet file has. The others make up the service's spec.
 PLACEMENT_KEYS: Final = ("plan", "roles", "electors", *SITE_KEYS, *DATA_KEYS)
 LOCAL_HOST: Final = "localhost"
 LOCAL_STATE_DIR: Final = ".stead"
@@ -174,7 +174,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     has_public_packages: bool = False  # Whether anyone may download builds from an outside depot.
     origin_keys: tuple[str, ...]  # The texts of the keys.
     users: tuple[str, ...]
-    isolate: bool | None = None  # plan/protection.py has the defaults of these two.
+    isolate: bool | None = None  # plan/isolation_defaults.py has the defaults of these two.
     private_network: bool | None = None
     certificates: str = ""  # The certificate authority (CA), if the file names one.
     trusted_cas: str = ""  # The certificates that verify the server of that CA.
@@ -616,7 +616,11 @@ def find_large_tables(fleet: FleetFile) -> Iterator[LimitError]:
 
 
 def list_role_uses(fleet: FleetFile) -> dict[str, set[str]]:
-    """Return the roles by table, without those that the proxy and the secrets take over."""
+    """Return the roles that each table uses.
+
+    The proxy and the secrets inherit the roles of services. Those are left out of their tables, so
+    that a misspelled role is reported only once.
+    """
     uses = {
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()

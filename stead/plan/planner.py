@@ -5,6 +5,11 @@ their part. This module puts the parts in the order in which they run.
 
 The *declaration* is the file as the ring stores it: `old` is the published one, and `new` the next.
 A *bundled* package ships with Stead, as the proxy does.
+
+*Grants* and *removals* change which hosts can read a secret. A *risk* is a line that changes
+nothing, but needs confirmation. *Drift* is a difference from the file that no step resolves. A
+*takeover* adopts the services that ran before the first apply, and *logins* are the steps that need
+SSH.
 """
 
 from __future__ import annotations
@@ -16,24 +21,27 @@ from msgspec.structs import replace
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import UNBUILT_VERSION
-from stead.plan import leaving_hosts, network_plan, placement, plan_steps
-from stead.plan.backups import check_renames, plan_data, plan_data_risks
+from stead.plan import leaving_hosts, network_plan, plan_steps
+from stead.plan.adoptable_services import list_running
 from stead.plan.certificates import plan_certificates
+from stead.plan.data_and_backups import check_renames, plan_data, plan_data_risks
 from stead.plan.electors import ElectorPlan, plan_electors
+from stead.plan.files_from_backup import plan_restorations
 from stead.plan.fleet_plan import FleetPlan
-from stead.plan.groups import GroupPlan, add_rounds, plan_groups
+from stead.plan.fleet_setting_changes import plan_settings
+from stead.plan.group_changes import GroupPlan, add_rounds, plan_groups
+from stead.plan.host_changes import list_host_findings, plan_hosts, suggest_members
+from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine, plan_risk
-from stead.plan.placement import HostSetup
 from stead.plan.plan_steps import PublishRevision, ShownStep, Step
+from stead.plan.port_conflicts import find_successors
 from stead.plan.postgresql_versions import plan_upgrades
-from stead.plan.restoration import plan_restorations
 from stead.plan.revision_causes import plan_other_causes
-from stead.plan.ring_checks import find_successors
 from stead.plan.ring_state import RingState
-from stead.plan.running_services import list_running
 from stead.plan.secrets.inputs import Inputs
-from stead.plan.secrets.overlaps import plan_overlaps
+from stead.plan.secrets.password_overlap import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
+from stead.plan.starts_and_stops import plan_inherited_stops, plan_services
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
 from supervisor.fleet.core.declaration import Declaration
@@ -96,6 +104,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         risks += plan_data_risks(fleet, new, state)
         risks += _plan_unchecked_settings(inputs, groups)
     else:
+        # No step has anything to show. A revision is then published only for a cause that gets a
+        # line here.
         declaration = _keep_derived_fields(new, state)
         lines = plan_other_causes(declaration, state, groups.edited)
         publication = replace(publication, declaration=declaration, service_lines=lines)
@@ -107,7 +117,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         last_steps=(*removals, *last_logins),
     )
     unchecked = _warn_about_unchecked_groups(inputs)
-    findings = sorted([*placement.list_host_findings(new, state), *groups.findings])
+    findings = sorted([*list_host_findings(new, state), *groups.findings])
     return FleetPlan(
         state=state,
         steps=steps,
@@ -116,9 +126,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         secrets=secrets,
         has_unchecked_groups=bool(unchecked),
         drift=(*describe(findings), *secrets.drift, *electors.drift),
-        unmet=(*secrets.drift, *electors.drift),
+        unreported_drift=(*secrets.drift, *electors.drift),
         notes=(
-            *placement.suggest_members(new, state),
+            *suggest_members(new, state),
             *secrets.notes,
             *electors.notes,
             *unchecked,
@@ -143,9 +153,11 @@ def _order_steps(
         steps += [plan_steps.AwaitHosts(wait_s=inputs.wait_s), *last_steps]
     else:
         later_steps += last_steps
+        # Without a wait, no later step would report the groups that stay rolled back.
         if undone := tuple(item for item in groups.findings if item.kind is Kind.UNDONE):
             steps.append(plan_steps.RefuseRolledBackGroups(findings=undone))
     steps += _plan_ending(inputs)
+    # The takeover runs alone, and the command then plans again.
     if takeover := _plan_takeover(inputs):
         return (takeover,), (*steps, *later_steps)
     return tuple(steps), tuple(later_steps)
@@ -185,16 +197,16 @@ def _plan_publication(
     is_taken_over = bool(list_running(fleet, state))
     return PublishRevision(
         host_lines=(
-            *placement.plan_settings(state.fleet.declaration, new),
+            *plan_settings(state.fleet.declaration, new),
             *network_plan.plan_turning_off(new, state),
-            *placement.plan_hosts(fleet, new, state, inputs.setup),
+            *plan_hosts(fleet, new, state, inputs.setup),
         ),
         service_lines=(
             *secrets.returns,
             *groups.lines,
             *electors.lines,
-            *placement.plan_inherited_stops(new, state, groups.inherited_removals),
-            *placement.plan_services(new, state, successors, is_taken_over=is_taken_over),
+            *plan_inherited_stops(new, state, groups.inherited_removals),
+            *plan_services(new, state, successors, is_taken_over=is_taken_over),
             *plan_data(fleet, new, state),
             *plan_upgrades(fleet, new, state),
         ),

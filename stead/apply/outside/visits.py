@@ -3,6 +3,12 @@
 A host is visited at the address of its SSH login. Without a login, it is visited at its name in the
 file or its address in the ring, and only for what DNS does not lead to. If DNS leads to the fleet
 through a load balancer, a host's ports may be closed to this machine.
+
+A *site* is a domain that the fleet serves. Its `fingerprint` is that of its TLS certificate, if it
+has one. `has_front` says that a load balancer or a CDN is in front of the hosts.
+
+Each visit results in an *objection*, or in None if it has succeeded. An objection that is not
+`is_certain` may be due to this machine's network, and counts as unverified instead of failed.
 """
 
 from __future__ import annotations
@@ -16,8 +22,8 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.apply.outside import rules
-from stead.apply.outside.rules import Response
+from stead.apply.outside import response_rules
+from stead.apply.outside.response_rules import Response
 from stead.hosts import visitor
 from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
@@ -56,12 +62,13 @@ def visit_balancer(url: str) -> Verdict:
     name = parts.hostname or ""
     if error := visitor.try_connection(name, parts.port or visitor.PORTS[parts.scheme]):
         is_certain = not visitor.needs_proxy(name)
-        objection = rules.report_closed_balancer(url, error, is_certain=is_certain)
+        objection = response_rules.report_closed_balancer(url, error, is_certain=is_certain)
     return _judge({Requirement(Need.VISIT, topic=url): objection})
 
 
 def _judge(results: Results) -> Verdict:
     now = clock.wall()
+    # A success is reported as the time at which it was observed.
     return judge_visits({key: result or now for key, result in results.items()}, now)
 
 
@@ -144,7 +151,7 @@ class Visits:
         addresses = visitor.resolve(site.domain)
         if not addresses:
             is_certain = not visitor.needs_proxy(site.domain)
-            objection = rules.report_unresolved(site, is_certain=is_certain)
+            objection = response_rules.report_unresolved(site, is_certain=is_certain)
             return {} if is_reserved else {requirement: objection}
         routes = (self._routes[host] for host in site.hosts if host in self._routes)
         covered = {address for route in routes for address in route.addresses}
@@ -170,7 +177,7 @@ class Visits:
         hosts = (entrances.hosts[label] for label in site.hosts)
         is_own = any(address in (host.address, *host.other_addresses) for host in hosts)
         is_certain = not (site.is_restricted or visitor.needs_proxy(site.domain))
-        return rules.judge_dns_response(
+        return response_rules.judge_dns_response(
             site,
             address,
             response,
@@ -208,7 +215,7 @@ class Visits:
                 results[requirement] = None  # It has no name to request.
             elif closed is None:
                 response = request(self._routes[host].name, self._build_url(site))
-                results[requirement] = rules.judge_host_response(site, host, response)
+                results[requirement] = response_rules.judge_host_response(site, host, response)
             elif site.domain not in fronted or self._is_in_dns(site, host):
                 results[requirement] = closed
         for port in entrances.ports:
@@ -228,11 +235,11 @@ class Visits:
     def _try_port(self, host: str, port: int, *, is_certain: bool) -> Observation | None:
         route = self._routes[host]
         if not route.name:
-            return rules.report_no_route(host)
+            return response_rules.report_no_route(host)
         if error := visitor.try_connection(route.name, port):
             error += f" at the private address {route.name}" if route.is_private else ""
             is_certain = is_certain and not route.is_private
-            return rules.report_closed_port(host, port, error, is_certain=is_certain)
+            return response_rules.report_closed_port(host, port, error, is_certain=is_certain)
         return None
 
 

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from builder.execution.faults import Fault
 from hart.keys.format import parse_key
-from stead.apply.packages.machines import Archives, BuildMachines
+from stead.apply.packages.build_machines import Archives, BuildMachines
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.hosts.build import Builder
@@ -28,7 +28,7 @@ from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
-from stead.plan.records import DeployerKey
+from stead.plan.build_records import DeployerKey
 from supervisor.fleet.core.state import HostSystem
 
 SSH_ADVICE: Final = 'set builder = "{login}" in [fleet]'
@@ -36,7 +36,11 @@ AWS_ADVICE: Final = 'in [fleet], set aws.image = "ubuntu", or a builder with an 
 
 
 class BuildJob(Struct, frozen=True):
-    """The build of a service for a target. `hosts` has the service's hosts, by their keys."""
+    """The build of a service for a target.
+
+    `hosts` has the service's hosts, by their names in [hosts]. `held_packages` are dependencies
+    that must keep their version, such as the ICU library of a running PostgreSQL.
+    """
 
     fleet: FleetFile
     machines: BuildMachines
@@ -90,6 +94,7 @@ class BuildJob(Struct, frozen=True):
     def build(self, builder: Builder, *, force: bool) -> str:
         """Build the service's plan, and return the release."""
         plan = self.fleet.plans[self.service]
+        # The builder first fills in this shipped plan, as with the version of `postgresql@17`.
         if plan.is_included:
             return builder.build_included_plan(plan.text, force=force)
         return builder.build_application(force=force)

@@ -4,17 +4,21 @@ For each plan, the first of these applies:
 
 1. The command names the release, as a rollback does.
 2. Another environment has built the same sources, and the command promotes from it.
-3. The fleet has built the same sources (see plan/records.py), and the depot, a host or a
+3. The fleet has built the same sources (see plan/build_records.py), and the depot, a host or a
    backup has them.
 4. The plan is built.
 
-A running PostgreSQL keeps its collation library in each case (see collation.py).
+A running PostgreSQL keeps its collation library in each case (see postgresql_collation.py).
 
 Nothing here changes what runs. An upload only adds a release to the depot's `unstable` channel.
 A dry run uploads and builds nothing, and gives an unbuilt plan a placeholder as its release.
 
 A *plan* is a service's build recipe. A `Build` records which release was built from which hash of
 the sources, and `Records` has the builds and the keys that have signed them.
+
+A plan is the user's own or *shipped* with Stead. Its sources have two hashes: `key` covers what the
+commit determines, and `local_hash` what may differ between clones, such as files that Git ignores,
+or the files of a shipped plan. A *pinned* release is one that the command names.
 """
 
 from __future__ import annotations
@@ -29,28 +33,31 @@ from msgspec.structs import replace
 from builder.execution.faults import Fault
 from hart.ident import Ident
 from hart.target import host_target
-from stead.apply.packages.collation import (
+from stead.apply.packages.build_machines import BuildMachines, HostAccess
+from stead.apply.packages.postgresql_collation import (
     Server,
     build_change_error,
     fetch_collation,
     find_server,
     list_holds,
 )
-from stead.apply.packages.machines import BuildMachines, HostAccess
 from stead.apply.ring import Ring
+from stead.files.combined_errors import refuse_all
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident
-from stead.files.refusals import refuse_all
-from stead.plan.implied.durability import needs_durable_release
-from stead.plan.implied.standbys import needs_synchronous_release, refuse_asynchronous_promotion
-from stead.plan.lines import PlanLine
-from stead.plan.records import (
+from stead.plan.build_records import (
     DeployerKey,
     Records,
     add_saved_records,
     read_records,
     update_records,
 )
+from stead.plan.implied.postgresql_standbys import (
+    needs_synchronous_release,
+    refuse_asynchronous_promotion,
+)
+from stead.plan.implied.redis_durability import needs_durable_release
+from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
@@ -62,7 +69,7 @@ from supervisor.fleet.core.state import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
 
 if TYPE_CHECKING:
-    from stead.apply.packages.sources import Sources
+    from stead.apply.packages.source_hash import Sources
 
 
 class Promotion(NamedTuple):
@@ -91,7 +98,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
 
 
 class Releases(Struct, frozen=True, kw_only=True):
-    """The outcome. A dry run shows `steps`, and a real run has already made them."""
+    """The outcome. A dry run shows `lines`, and a real run has already carried them out."""
 
     idents: Mapping[str, Ident] = {}  # By service.
     records: Records = Records()
@@ -127,7 +134,7 @@ def list_sources(records: Records, release: str) -> set[str]:
 
 
 class ReleaseFinder:
-    """The search for one file's releases. `systems` has each service's hosts, by their keys."""
+    """The search for one file's releases. `systems` has each service's hosts, by name."""
 
     def __init__(
         self,
@@ -203,7 +210,9 @@ class ReleaseFinder:
         shell_plans = [name for name, item in self._sources.items() if item.is_built_in_place]
         if not shell_plans or not {Fault.PLAN_MISTAKES, "all"}.isdisjoint(self._options.accepted):
             return
-        from stead.apply.packages.hook_values import find_altered_values  # This loads the builder.
+        from stead.apply.packages.hook_quoting_check import (
+            find_altered_values,  # This loads the builder.
+        )
 
         for name in shell_plans:
             yield from find_altered_values(self._fleet, name, self._choose_target(name))
@@ -232,7 +241,9 @@ class ReleaseFinder:
         return self._sources[name]
 
     def _hash_sources(self, name: str) -> Sources:
-        from stead.apply.packages.sources import read_sources  # This loads a part of the builder.
+        from stead.apply.packages.source_hash import (
+            read_sources,  # This loads a part of the builder.
+        )
 
         fleet, target = self._fleet, self._choose_target(name)
         return read_sources(fleet.plans[name], fleet.origin, target, fleet.list_own_paths())
@@ -302,6 +313,7 @@ class ReleaseFinder:
         return self._builds_by_hash[key]
 
     def _find_or_build(self, name: str, recorded: Build | None) -> Build | None:
+        """Return the recorded build if it can still be used, and otherwise promote or build one."""
         if name in self._options.rebuilt:
             return self._build(name, "--rebuild asks for it")
         if self._options.promotion is not None:
@@ -319,6 +331,8 @@ class ReleaseFinder:
             return self._build(name, f"neither the depot nor a host has {recorded.release}")
         if sources.unknown and not self._options.sandbox:  # The sandbox hides such files.
             return self._build(name, sources.unknown)
+        # This Stead ships another version of the plan. A new release would restart a database, so
+        # only a gain in safety is worth one.
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")
@@ -421,13 +435,16 @@ class ReleaseFinder:
         )
         if self._is_dry_run:
             return None
-        from stead.apply.packages import building, visibility  # Most commands build nothing.
+        from stead.apply.packages import (
+            building,  # Most commands build nothing.
+            public_depot_check,  # Most commands build nothing.
+        )
 
         self._machines.check_upload()
         fleet, target, before = self._fleet, self._choose_target(name), self._sources[name]
         if self._machines.own_depot is None and not fleet.plans[name].is_shipped:
             previous = self._state.fleet.declaration.list_built_releases().get(name)
-            visibility.refuse_public_upload(fleet, previous, target)
+            public_depot_check.refuse_public_upload(fleet, previous, target)
         job = building.BuildJob(
             fleet, self._machines, name, target, self._systems[name], held_packages
         )
@@ -437,14 +454,14 @@ class ReleaseFinder:
         )
         release = job.build(builder, force=name in self._options.rebuilt)
         after = self._hash_sources(name)
-        # A first build may *pin* its downloads, by writing their versions and hashes into the plan.
+        # A first build may lock (pin) its downloads: it writes their versions into the plan.
         # Any other edit during the build would record the release under the wrong hash.
         edits = before.list_edits(after, with_pins=False)
         refuse_edits(name, before.omit_outputs(edits))
-        is_pinned = before.gains_only_conda_lock(after)
+        has_locked_downloads = before.gains_only_conda_lock(after)
         # Only a build in place writes ignored files. Any other edit needs another build.
         built = after if after.is_built_in_place else before
-        if after.files != before.files and not is_pinned:
+        if after.files != before.files and not has_locked_downloads:
             # The build has pinned a download or corrected a guess, or the user has edited the plan
             # meanwhile. Only after an edit does the builder find something to do.
             first_release, release = release, builder.build_application()
@@ -456,7 +473,7 @@ class ReleaseFinder:
                     f"{name} will be built again next time, because these files have changed: "
                     f"{summarize_names(late_edits)}; if the build writes them, let Git ignore them"
                 )
-            is_pinned = release == first_release and not edits
+            has_locked_downloads = release == first_release and not edits
         archives, keys = job.read_result(builder, release)
         for key_name, key in keys.items():
             # Two deployers that create their keys in the same second get the same name.
@@ -479,7 +496,8 @@ class ReleaseFinder:
             local_hash=built.local_hash,
             has_ignored_files=bool(built.local_files) and not after.is_shipped,
         )
-        if is_pinned:  # A CI job discards the pins, so the commit itself must find the release too.
+        if has_locked_downloads:
+            # A CI job discards those edits, so the unedited sources must find the release too.
             self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)
             self._records = replace(self._records, builds=(unpinned, *self._records.builds))
@@ -519,7 +537,7 @@ class ReleaseFinder:
         )
         return fetch_collation(self._ring, server.members, request)
 
-    # --- Keys and steps
+    # --- Signing keys and the lines of the plan
 
     def _list_trusted_keys(self) -> list[str]:
         return [*self._fleet.origin_keys, *(key.text for key in self._keys.values())]

@@ -1,6 +1,9 @@
 """Define the load balancer resources that route requests to the hosts.
 
 These are a target group and either a new load balancer or a rule in an existing listener.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations
@@ -10,10 +13,10 @@ from dataclasses import replace
 from typing import Final
 
 from stead.aws.template.elements import Resource, ResourceAttributes, attribute, ref, resource
-from stead.aws.template.fleet import HEALTH_PORT, Fleet, build_tags
 from stead.aws.template.hosts import build_listener
 from stead.aws.template.network import get_vpc_id, list_subnet_ids
-from stead.aws.template.settings import StackSettings
+from stead.aws.template.options import HEALTH_PORT, Fleet, build_tags
+from stead.aws.template.stack_record import StackSettings
 
 # The time for in-flight requests to finish when a host leaves the target group.
 DRAIN_S: Final = 60
@@ -45,6 +48,8 @@ def build_balancer_resources(fleet: Fleet) -> dict[str, Resource]:
 def build_own_balancer(fleet: Fleet, settings: StackSettings) -> dict[str, Resource]:
     """Return the load balancer of a stack that `stead apply` manages, with its target groups."""
     actions = [build_forward_action(target.logical_id) for target in settings.targets]
+    # There are two targets while the service's port changes: the present one and the next. A
+    # listener for HTTPS that is added meanwhile starts with the next one.
     if settings.is_https_next:
         resources = build_new_balancer(fleet, actions[0], actions[-1])
     else:

@@ -2,6 +2,9 @@
 
 Any change to the script replaces the depot's instance, so it runs its programs through the entry
 points in supervisor/aws and supervisor/clouds, whose names never change.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from stead.aws.template.depot_storage import (
     get_secrets_key_parameter,
     render_serve_options,
 )
-from stead.aws.template.fleet import Fleet
+from stead.aws.template.options import Fleet
 from stead.aws.template.user_data import (
     INSTALL_DIR,
     build_cloud_config,

@@ -1,4 +1,8 @@
-"""Define the certificate and the DNS records of a fleet's domains."""
+"""Define the certificate and the DNS records of a fleet's domains.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +11,8 @@ from hashlib import sha256
 from typing import Final
 
 from stead.aws.template.elements import Resource, attribute, resource
-from stead.aws.template.fleet import Fleet, build_tags
-from stead.aws.template.settings import Domain
+from stead.aws.template.options import Fleet, build_tags
+from stead.aws.template.stack_record import Domain
 
 COMMON_NAME_MAX: Final = 64
 

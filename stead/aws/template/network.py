@@ -12,6 +12,9 @@ Resources are named after the public subnet of their zone. For `SubnetA`, the lo
     HostSubnetATable             route table of the private subnet
     HostSubnetARoutes            association of the private subnet with that table
     HostSubnetAWay               route from that table to a NAT gateway
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from typing import Any, Final
 
 from depot.routes import DEFAULT_PORT as DEPOT_PORT
 from stead.aws.template.elements import Resource, Value, attribute, ref, resource
-from stead.aws.template.fleet import Fleet, build_tags
+from stead.aws.template.options import Fleet, build_tags
 from supervisor.gossip.discovery.source import DEFAULT_PORT as RING_PORT
 
 VPC_CIDR: Final = "10.64.0.0/16"
@@ -244,7 +247,7 @@ def build_security_groups(fleet: Fleet) -> dict[str, Resource]:
 
     The port on which the hosts form their ring is open between hosts. The application's port is
     open to the load balancer, and the port of the depot to the hosts. In a stack of `stead apply`,
-    role_network.py has the rules for services.
+    role_security_groups.py has the rules for services.
     """
     host_rules: list[dict[str, object]] = []
     resources: dict[str, Resource] = {}

@@ -3,26 +3,29 @@
 User data must not contain secrets, because every process on the host can read it. A host gets the
 ring key either from Parameter Store, where the first host of a new ring creates it, or from a ring
 member that admits hosts by their IAM role.
+
+`fleet` has the template's options. Its `own_stack` is set if `stead apply` manages the stack, and
+is None for `stead aws template`.
 """
 
 from __future__ import annotations
 
 from typing import Final, TypedDict
 
-from stead.aws.template.archive import (
+from stead.aws.template.archive_install import (
     INSTALL_NFTABLES,
     RETRY_FUNCTION,
     render_archive_install,
     render_archive_python_path,
 )
 from stead.aws.template.elements import Value
-from stead.aws.template.fleet import HEALTH_PORT, RING_TAG, Fleet
 from stead.aws.template.launch_report import (
     LAUNCH_SCRIPT,
     LAUNCH_UNIT,
     UNIT_TEXT,
     render_launch_script,
 )
+from stead.aws.template.options import HEALTH_PORT, RING_TAG, Fleet
 from stead.aws.template.plan_login import CREATE_PLAN_USER
 from stead.aws.template.service_roles import render_host_file
 from stead.aws.template.volumes import (
@@ -32,7 +35,7 @@ from stead.aws.template.volumes import (
     name_volumes,
     render_mount,
 )
-from stead.aws.template.wheel import SYSTEM_PACKAGES, render_wheel_install
+from stead.aws.template.wheel_install import SYSTEM_PACKAGES, render_wheel_install
 from stead.aws.template.yaml_text import render_yaml
 from steadlib.errors import LimitError
 

@@ -2,6 +2,9 @@
 
 An isolated service can be reached through its domains, by the services that bind it, and from the
 sources in `publish`. A service with none of these may be a site whose file predates isolation.
+
+A `MissingLine` refuses the file until the user adds that line, or takes its alternative.
+`inputs.needs` has what each package declares, and `has_exports` says that it has a port.
 """
 
 from __future__ import annotations
@@ -9,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stead.missing_lines import MissingLine
-from stead.plan.backups import name_package
-from stead.plan.implied.settings import Inputs
+from stead.plan.data_and_backups import name_package
+from stead.plan.implied.inputs import Inputs
 from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.reverse_proxy import WEB_SERVER
 

@@ -1,4 +1,9 @@
-"""Refuse to delete a database account from a server on which it would keep its login."""
+"""Refuse to delete a database account from a server on which it would keep its login.
+
+An older release of a shipped SQL server lacks `disables_accounts`: it ignores that an account has
+left its configuration. An account is *stored* in the ring now, and stays if the file *states* or
+*implies* it, or if the user has set its password by hand.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,7 @@ from collections.abc import Iterator
 from hart.runtime.local_files import SQL_SERVERS
 from hart.runtime.server_login import name_interim_login
 from stead.files.completed_fleet import CompletedFleet
-from stead.plan.implied.settings import Inputs
+from stead.plan.implied.inputs import Inputs
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 

@@ -10,6 +10,10 @@
 
 Elsewhere, a *key* is the configuration key under which a secret is stored. An *excluded* reader is
 recorded as removed, and an *obstacle* is a reason why the file cannot be applied.
+
+A *reader* can decrypt a secret. `access` has the readers that the file wants, and `access.facts`
+the present ones. In a *locked* ring, changes need an operator's signature, and a host needs a
+*permit* to run a group. *Drift* is reported, but does not stop the apply.
 """
 
 from __future__ import annotations
@@ -19,8 +23,8 @@ from collections.abc import Collection, Mapping
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
 from stead.plan.secrets.actions import AddHosts, AddRoleKeys, Planned, combine
-from stead.plan.secrets.identities import check_identities
 from stead.plan.secrets.inputs import GroupAccess, Inputs
+from stead.plan.secrets.reader_identities import check_identities
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.planning_messages import SecretFacts

@@ -6,6 +6,9 @@ value is encrypted for named readers, and never for a host that the file removes
 A secret's *keys* are the configuration keys that share its value. A value's *stamp* is the time at
 which it was set. Keys that were stored together have the same stamp, so the command can compare
 them without reading a value.
+
+A *reader* can decrypt a secret. `access` has the readers that the file wants for a group, and
+`access.facts` the present ones. A *return* is a rollback to an earlier value.
 """
 
 from __future__ import annotations
@@ -14,11 +17,11 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from stead.files.data_keys import ACCESS_SECRET
+from stead.files.backup_and_data_settings import ACCESS_SECRET
 from stead.files.fleet_file import SecretKey, to_variable
+from stead.plan.adoptable_services import list_running
 from stead.plan.lines import PlanLine
 from stead.plan.placement import list_pinned
-from stead.plan.running_services import list_running
 from stead.plan.secrets.actions import Destination, NewValue, Planned, StoreValue
 from stead.plan.secrets.former_readers import describe_readers
 from stead.plan.secrets.inputs import GroupAccess, Inputs

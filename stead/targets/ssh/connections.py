@@ -36,7 +36,7 @@ from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.plan.ring_state import RingState
 from stead.targets.cloud import CloudHosts
-from stead.targets.ssh.rules import SURVEY_SCRIPT, HostSurvey
+from stead.targets.ssh.setup_rules import SURVEY_SCRIPT, HostSurvey
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, FormatError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
@@ -243,7 +243,10 @@ class Connections(ExitStack):
         return RingState.build(facts, host.send(GetFleet()))
 
     def lock_fleet(self, entries: Collection[str], command: str) -> None:
-        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held."""
+        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held.
+
+        A separate agent holds it on each host, because the ordinary one is closed for an upgrade.
+        """
         if self.is_fleet_locked:
             return
 
