@@ -21,10 +21,10 @@ RAW_ACCESS = re.compile(
 # Replication and the lock itself must see the claims of hosts without a permit.
 EXEMPT_DIRECTORIES = ("gossip/", "ring/lock/", "api/lock/")
 EXEMPT_FILES = {
-    "fleet/core/reports.py",  # It checks permits, and names the hosts without one.
+    "fleet/core/host_reports.py",  # It checks permits, and names the hosts without one.
     "fleet/data/records.py",  # Only ring_view.py reads its reports.
     "fleet/data/ring_view.py",  # It checks permits, but lets any host prevent data loss.
-    "health/checker.py",  # A request can only make the hosts repeat their checks.
+    "health/check_scheduler.py",  # A request can only make the hosts repeat their checks.
     "model/groups/fact_view.py",
     "model/groups/census_cache.py",  # It passes each service fact to `Membership.screen`.
     "model/groups/facts.py",  # It parses keys, and has no access to the records.

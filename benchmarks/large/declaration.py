@@ -26,8 +26,8 @@ from benchmarks.report.figure import RATIO, record
 from benchmarks.ring_sim import create_settled_ring
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
 from supervisor.fleet.core.document import NO_DOCUMENT, encode_document, pack, revise
-from supervisor.fleet.core.reports import REPORT_FACT, Report
-from supervisor.fleet.core.statuses import CONVERGED
+from supervisor.fleet.core.host_reports import REPORT_FACT, Report
+from supervisor.fleet.core.service_statuses import CONVERGED
 from supervisor.gossip.messages import Effect, RecordAccepted, SendDatagram, WriteFrame
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.sim.fleet.declarations import apply, declare_service

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from steadlib.cli.invocation import Client
 from supervisor.fleet.core.entrances import Entrances
-from supervisor.fleet.core.state import Problem, RequirementRow, RequirementState
+from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
 from supervisor.fleet.messages import FleetStatus
 from supervisor.health.core.observations import ProblemKind
-from supervisor.health.core.problems import UPGRADE_ADVICE, is_unmet
+from supervisor.health.core.problem_summaries import UPGRADE_ADVICE, is_unmet
 from supervisor.model.verdict import Level
 
 NO_VERDICT: Final = Problem(

@@ -28,7 +28,7 @@ from stead.plan.lines import PlanLine
 from steadlib.files import translate_os_errors
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import FACT_NAME_MAX
-from supervisor.fleet.core.state import Checkout, FleetRevision
+from supervisor.fleet.core.status_types import Checkout, FleetRevision
 
 
 class Clone(Struct, frozen=True):

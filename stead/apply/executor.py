@@ -25,7 +25,7 @@ from steadlib.errors import ConflictError, SteadError, UnavailableError, joined
 from steadlib.listing import summarize_names
 from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import fetch_named_readers, seal_value
-from supervisor.fleet.core.outcome import judge
+from supervisor.fleet.core.apply_outcome import judge
 from supervisor.fleet.messages import AwaitFleet, FleetStatus, PublishFleet
 from supervisor.model.messages.file import UploadFile
 from supervisor.model.messages.host_file import RestoreDocument

@@ -17,10 +17,10 @@ from stead.plan.certificates import needs_certificates
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.health.core.observations import ProblemKind
-from supervisor.health.core.problems import is_failure, is_unmet
+from supervisor.health.core.problem_summaries import is_failure, is_unmet
 
 # The error names the first problems, and `stead status` has the rest.
 PROBLEMS_MAX: Final = 3

@@ -27,8 +27,8 @@ from stead.plan.start_order import find_distant_dependencies
 from stead.plan.unknown_names import find_unmatched_names
 from steadlib.errors import InputError, SteadError, UsageError
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration_validation import validate
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.validation import validate
 from supervisor.fleet.planning_messages import GroupDraft, GroupVerdict
 
 if TYPE_CHECKING:

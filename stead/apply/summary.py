@@ -10,7 +10,7 @@ from stead.hosts.login import Login
 from stead.plan.certificates import needs_certificates
 from steadlib.listing import summarize_names
 from supervisor.base.domain_names import can_be_certified
-from supervisor.fleet.core.state import GroupStatus
+from supervisor.fleet.core.status_types import GroupStatus
 from supervisor.model.spec.publication import ALL_PORTS, ANY_SOURCE
 
 SERVICES_MAX: Final = 10  # `stead status` lists all of them.

@@ -18,7 +18,7 @@ from stead.files.fleet_file import FleetFile
 from steadlib.messages import from_plain
 from supervisor.fleet.core.declaration import DeclaredBackups, ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.service_record import ServiceRecord
+from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.model.backups.tasks import NewestBackup
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 

@@ -1,7 +1,7 @@
 """Declare the services' data, and say what a file is going to do with it. These are pure functions.
 
 The hosts decide by themselves how a service gets its data, by the rules in
-supervisor/fleet/core/data_states.py. The plan only tells the operator beforehand. A
+supervisor/fleet/core/data_start_rules.py. The plan only tells the operator beforehand. A
 *holder* is a host that has a service's current data.
 """
 
@@ -20,10 +20,10 @@ from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.fleet.core.data_reports import DataStatus
-from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.host_file.host_plan import diff_fields
 from supervisor.model.spec.spec import ServiceSpec, Topology

@@ -24,8 +24,8 @@ from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import FleetFile, SecretKey
 from stead.plan.ring_state import RingState
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.comparison import Standing, is_same_config, without_keys
 from supervisor.fleet.core.declaration import ConfigScope
+from supervisor.fleet.core.group_comparison import Standing, is_same_config, without_keys
 from supervisor.fleet.planning_messages import GroupDraft, GroupFacts
 from supervisor.model.host_file.host_plan import AppliedConfig, CurrentHost, plan_config_steps
 from supervisor.model.secrets.versions import split_name

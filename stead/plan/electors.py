@@ -30,7 +30,7 @@ from stead.plan.third_voter import choose_third_voter, runs_on_two_instances
 from steadlib.errors import ConflictError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX
 from supervisor.fleet.core.declaration import Declaration, DeclaredElectors
-from supervisor.fleet.core.electors import (
+from supervisor.fleet.core.elector_rules import (
     INSTANCE_ELECTORS,
     choose_reachable_instances,
     differs,

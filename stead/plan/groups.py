@@ -36,10 +36,10 @@ from stead.plan.placement import find_last_authors, name_hosts, place_services
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.overlaps import Overlaps
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.comparison import Standing, is_same_config
+from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.declaration import Declaration, parse_spec
-from supervisor.fleet.core.outcome import Finding
-from supervisor.fleet.core.selection import GroupEdit, Selection, Treatment, select_groups
+from supervisor.fleet.core.group_comparison import Standing, is_same_config
+from supervisor.fleet.core.group_selection import GroupEdit, Selection, Treatment, select_groups
 from supervisor.fleet.messages import GroupRequest
 from supervisor.fleet.planning_messages import GroupVerdict
 from supervisor.model.groups.config import hash_text

@@ -12,7 +12,7 @@ from __future__ import annotations
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.model.private_network import NETWORK_GROUP
 
 

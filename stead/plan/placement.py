@@ -28,6 +28,7 @@ from stead.plan.protection import choose_protection
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, SteadError
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.apply_outcome import Finding, list_findings, suggest_member
 from supervisor.fleet.core.declaration import (
     Declaration,
     DeclaredData,
@@ -37,7 +38,6 @@ from supervisor.fleet.core.declaration import (
     is_same_package,
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.fleet.core.outcome import Finding, list_findings, suggest_member
 from supervisor.model.host_file.host_plan import diff_fields
 from supervisor.model.spec.spec import ServiceSpec
 

@@ -17,8 +17,8 @@ from stead.plan.ring_state import RingState
 from stead.plan.secrets.plan import SecretPlan
 from steadlib.errors import SteadError
 from supervisor.certificates.messages import ChangeCertificateHosts
+from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.outcome import Finding
 from supervisor.fleet.messages import GroupRequest
 
 # --- Before the revision

@@ -36,9 +36,9 @@ from stead.plan.secrets.overlaps import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
+from supervisor.fleet.core.apply_outcome import Kind, describe
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.outcome import Kind, describe
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.planning_messages import GroupVerdict
 
 

@@ -3,7 +3,7 @@
 - A plan that names no version keeps the one that its server has. A new server gets the latest
   version that its clients ask for, or else the default.
 - Only a later version in the plan's name upgrades a server. Its hosts then convert the data, by the
-  rules in supervisor/fleet/core/data_states.py.
+  rules in supervisor/fleet/core/data_start_rules.py.
 - The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
   the servers that have that version, or that configure that job.
 """

@@ -18,8 +18,8 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.keys.format import parse_key
 from supervisor.fleet.core.declaration import Build, Declaration
-from supervisor.fleet.core.service_record import ServiceRecord
-from supervisor.fleet.core.state import GroupStatus
+from supervisor.fleet.core.service_backup_record import ServiceRecord
+from supervisor.fleet.core.status_types import GroupStatus
 from supervisor.fleet.messages import FleetState
 
 # These limits keep the records below a quarter of the declaration's size limit.

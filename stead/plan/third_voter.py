@@ -17,7 +17,7 @@ from collections.abc import Set as AbstractSet
 from stead.plan.placement import list_pinned
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.electors import INSTANCE_ELECTORS
+from supervisor.fleet.core.elector_rules import INSTANCE_ELECTORS
 
 
 def choose_third_voter(

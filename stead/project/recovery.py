@@ -58,7 +58,7 @@ from stead.project.up import (
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.listing import summarize_names
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.base import clock
 from supervisor.features.projects.record import Deployment, Record, Restore
 from supervisor.features.projects.services import select_project_services

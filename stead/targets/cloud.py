@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from stead.files.fleet_file import FleetFile
 from stead.hosts.ssh import Ssh
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 
 
 class Instance(Struct, frozen=True, kw_only=True):

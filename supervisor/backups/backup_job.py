@@ -44,17 +44,11 @@ from steadlib.linux.account import Account
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.backups import databases, kept_packages, staging
-from supervisor.backups.backup_catalog import (
-    Snapshot,
-    choose_expired,
-    find_last_passed,
-    is_maintenance_due,
-)
-from supervisor.backups.backup_settings import APPLICATION, BackupSettings
+from supervisor.backups.backup_manifest import APPLICATION, BackupSettings
 from supervisor.backups.data_directory import DataDirectory
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups import redis, sqlite
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.verification import replay_own_archive
 from supervisor.backups.programs import DiskGuard, ProgramRunner
 from supervisor.backups.restic import (
@@ -63,6 +57,12 @@ from supervisor.backups.restic import (
     SCHEDULED_TAG,
     STARTED_TAG,
     Repository,
+)
+from supervisor.backups.snapshots import (
+    Snapshot,
+    choose_expired,
+    find_last_passed,
+    is_maintenance_due,
 )
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT

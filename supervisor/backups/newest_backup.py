@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.backups.backup_catalog import Snapshot, has_competing_writers
+from supervisor.backups.snapshots import Snapshot, has_competing_writers
 
 SHORT_ID_LENGTH: Final = 8  # The length of restic's short snapshot IDs.
 LISTED_BACKUPS_MAX: Final = 10  # The maximum number of backups that an error message lists.

@@ -32,10 +32,15 @@ from steadlib.errors import (
 )
 from steadlib.messages import from_plain
 from supervisor.backups import databases, kept_packages
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.data_directory import DataDirectory, chown_tree
 from supervisor.backups.data_set import DataSet
-from supervisor.backups.database_backups import detach, postgresql, sqlite, versions
+from supervisor.backups.database_backups import (
+    major_versions,
+    postgresql,
+    postgresql_detach,
+    sqlite,
+)
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import Recovery
@@ -225,7 +230,7 @@ class StagingArea:
                     runner = databases.create_program_runner(
                         name, package, data, DiskGuard(data), isolate=settings.is_isolated
                     )
-                    settings.version_changes += versions.adopt_data(runner, package, data)
+                    settings.version_changes += major_versions.adopt_data(runner, package, data)
         return differences
 
     def _download_directory(
@@ -264,7 +269,7 @@ class StagingArea:
         else:
             differences = self._load_dump(kind, runner, package, copies_dir, settings)
         if kind == "postgresql" and self.origin:
-            detach.detach(runner, directory.path, copies_dir)
+            postgresql_detach.detach(runner, directory.path, copies_dir)
         return differences
 
     def _replay_log(
@@ -320,7 +325,7 @@ class StagingArea:
                 runner, copies_dir / kind, BACKING_SERVICES[kind].account, dump
             )
         differences += server.load(runner, dump, compare=is_whole_server)
-        settings.version_changes += versions.adopt_data(runner, package, dump)
+        settings.version_changes += major_versions.adopt_data(runner, package, dump)
         shutil.rmtree(dump)
         return differences
 

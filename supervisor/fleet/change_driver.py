@@ -35,15 +35,15 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.cluster.rollout.core.fleet_mark import StepState
+from supervisor.fleet.core.apply_outcome import PATIENCE_S
 from supervisor.fleet.core.change import ChangeProgress, StepAction, StepProgress
 from supervisor.fleet.core.document import pack, read_document
-from supervisor.fleet.core.outcome import PATIENCE_S
-from supervisor.fleet.core.reports import OBSTACLES_FACT
-from supervisor.fleet.core.starts import Start, judge_start
-from supervisor.fleet.core.state import Convergence, FleetService
-from supervisor.fleet.core.statuses import build_blocked, build_pending
+from supervisor.fleet.core.host_reports import OBSTACLES_FACT
+from supervisor.fleet.core.service_statuses import build_blocked, build_pending
+from supervisor.fleet.core.start_verdict import Start, judge_start
+from supervisor.fleet.core.status_types import Convergence, FleetService
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.memory_file import MemoryFile
 from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permits import lacks_permit

@@ -35,23 +35,23 @@ from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.base.text import shorten_line
 from supervisor.fleet import permits
-from supervisor.fleet.core import reports
+from supervisor.fleet.core import host_reports
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.declaration_validation import SUBJECT
 from supervisor.fleet.core.document import FORMAT, Document, pack, read_document
-from supervisor.fleet.core.first_format import REJECTIONS_FACT, REJECTIONS_KEY
-from supervisor.fleet.core.reports import Report
-from supervisor.fleet.core.state import HostSystem
-from supervisor.fleet.core.statuses import REASON_MAX
-from supervisor.fleet.core.validation import SUBJECT
+from supervisor.fleet.core.document_format_1 import REJECTIONS_FACT, REJECTIONS_KEY
+from supervisor.fleet.core.host_reports import Report
+from supervisor.fleet.core.service_statuses import REASON_MAX
+from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.data.keeper import DataKeeper
-from supervisor.fleet.declared_services import DeclaredServices
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.host_setup import HostSetup
-from supervisor.fleet.installation import RETRY_S
-from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.memory_file import MemoryFile
 from supervisor.fleet.messages import Convergence, FleetService
+from supervisor.fleet.package_installation import RETRY_S
 from supervisor.fleet.service_driver import ServiceDriver
 from supervisor.fleet.service_observer import is_awaiting_step
+from supervisor.fleet.spec_switching import DeclaredServices
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.role_names import validate_role
@@ -281,7 +281,7 @@ class Converger(HostPart):
         retired = tuple(
             member
             for member in map(bytes.fromhex, declaration.former_hosts)
-            if not (reports.read_report(host.records, member) or Report()).claimed_roles
+            if not (host_reports.read_report(host.records, member) or Report()).claimed_roles
         )
         if retired != self.memory.current.retired_hosts:
             self.memory.save(retired_hosts=retired)
@@ -329,7 +329,7 @@ class Converger(HostPart):
                 journal.write("spec", name, report.services[name].reason, level="warning")
 
     def _encode_facts(self) -> dict[str, bytes]:
-        facts = {reports.REPORT_FACT: pack(self.report)}
+        facts = {host_reports.REPORT_FACT: pack(self.report)}
         if rejections := self.memory.current.rejections:
             facts[REJECTIONS_FACT] = pack(rejections)
         return facts

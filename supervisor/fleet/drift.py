@@ -33,15 +33,15 @@ from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.status import UNREACHABLE_BLOCKS_S
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS, RolloutStep
 from supervisor.fleet import electors
-from supervisor.fleet.core import outcome, reports
+from supervisor.fleet.core import apply_outcome, host_reports
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.change import ChangeProgress, GroupStep, StepAction, StepProgress
-from supervisor.fleet.core.comparison import Standing
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.fleet.core.starts import Start, judge_start
+from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.start_verdict import Start, judge_start
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.replacements import is_data_returning
-from supervisor.fleet.secrets.authority import examine_switch
+from supervisor.fleet.secrets.certificate_authority import examine_switch
 from supervisor.fleet.service_observer import is_about_to_change
+from supervisor.fleet.service_replacements import is_data_returning
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
 from supervisor.model.lock.scopes import FLEET_KEY
 from supervisor.model.messages.deploy import RolloutState
@@ -52,7 +52,7 @@ RETRY_HINT: Final = "correct the file and apply it, or repeat the command with -
 
 def list_findings(view: FleetView) -> list[Finding]:
     """Return all findings, most important first."""
-    host_findings = outcome.list_findings(view.declaration, view.settled_hosts)
+    host_findings = apply_outcome.list_findings(view.declaration, view.settled_hosts)
     stuck, queued = _list_stuck_services(view), _list_queued_services(view)
     latecomers = _list_latecomers(view)
 
@@ -62,7 +62,7 @@ def list_findings(view: FleetView) -> list[Finding]:
             return replace(finding, kind=Kind.FAILED)
         # In a locked ring, a host shows its permit only once it has loaded the service. While the
         # group awaits its turn, a missing permit is therefore no reason to call the operator.
-        if finding.service in queued and finding.next_step == reports.NO_PERMIT.next_step:
+        if finding.service in queued and finding.next_step == host_reports.NO_PERMIT.next_step:
             return replace(finding, kind=Kind.QUEUED)
         is_obstacle = finding.kind in (Kind.FAILED, Kind.BLOCKED)
         if is_obstacle and (finding.host, finding.service) in latecomers:
@@ -248,7 +248,7 @@ def _examine_action(
 def _find_obstacle(view: FleetView, step: GroupStep) -> Finding | None:
     """Return why the group's hosts cannot take the action that is due, if one of them says so."""
     for member_id in sorted(view.list_group_hosts(step.group)):
-        obstacles = reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
+        obstacles = host_reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
         if (obstacle := obstacles.get(step.id)) is not None:
             kind = Kind.BLOCKED if obstacle.is_blocked else Kind.PENDING
             return Finding(

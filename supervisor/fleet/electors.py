@@ -1,6 +1,6 @@
 """Move the electorates of the fleet's groups to their declared electors.
 
-This module reads the ring and writes the electorates. core/electors.py makes the decisions.
+This module reads the ring and writes the electorates. core/elector_rules.py makes the decisions.
 
 - No command needs to be running, and no particular host. The group's leader, its present and
   declared electors, and the hosts of its service can all write. A locked ring also requires a
@@ -35,10 +35,11 @@ from supervisor.cluster.lease.electorate_changes import (
     write_electorate,
 )
 from supervisor.cluster.lease.electors import CLOUD_QUERY_S
-from supervisor.fleet.core import electors
+from supervisor.fleet.core import elector_rules
+from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.declaration import Declaration, DeclaredElectors
 from supervisor.fleet.core.document import Document, read_document
-from supervisor.fleet.core.electors import (
+from supervisor.fleet.core.elector_rules import (
     Decision,
     ElectorateState,
     HandOver,
@@ -46,10 +47,9 @@ from supervisor.fleet.core.electors import (
     Wait,
     Write,
 )
-from supervisor.fleet.core.outcome import Finding
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.planning import fetch_role_keys, read_proven_keys
+from supervisor.fleet.ring_inspection import fetch_role_keys, read_proven_keys
 from supervisor.gossip.concurrency.versions import read_current
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring import permits
@@ -98,18 +98,18 @@ class FleetElectors(HostPart):
         declared = document.content.declaration.electors[str(group)]
         if declared.third_voter and host.leases.token(group) is not None:
             await self._keep_third_vote(group, document)
-        if not electors.differs(declared, host.leases.list_elector_ids(group)):
+        if not elector_rules.differs(declared, host.leases.list_elector_ids(group)):
             return
         electorate = read_electorate(host, group, declared)
-        if electors.must_choose_again(declared, electorate):
+        if elector_rules.must_choose_again(declared, electorate):
             await self._choose_again(group, document, electorate, earlier)
             return
         # The file's electors are *suspended*, or not followed, after a manual change or the loss of
         # an elector or the electorate. That can last, so it must not cost a pass over all hosts.
-        if electors.explain_suspension(declared, electorate):
+        if elector_rules.explain_suspension(declared, electorate):
             return
         ring = build_ring_view(FleetView(host, document), group, electorate)
-        decision = electors.decide(declared, electorate, ring)
+        decision = elector_rules.decide(declared, electorate, ring)
         if decision is None or own_id not in ring.writers:
             return
         since = self._remember(group, decision, earlier)
@@ -132,7 +132,7 @@ class FleetElectors(HostPart):
         """Replace a departing third voter of a group that this host leads."""
         host, declaration = self._host, document.content.declaration
         declared = declaration.electors[str(group)]
-        if not electors.lacks_third_vote(declared, read_electorate(host, group, declared)):
+        if not elector_rules.lacks_third_vote(declared, read_electorate(host, group, declared)):
             return
         try:
             spares = await self._list_spares(declaration)
@@ -142,11 +142,11 @@ class FleetElectors(HostPart):
         stored, electorate = host.leases.electorate(group), read_electorate(host, group, declared)
         if stored is None or host.leases.token(group) is None:
             return
-        if not electors.lacks_third_vote(declared, electorate):
+        if not elector_rules.lacks_third_vote(declared, electorate):
             return  # It has changed during the query.
         ready = [spare for spare in spares if not may_abstain(host, bytes.fromhex(spare), stored)]
         ring = build_ring_view(FleetView(host, document), group, electorate)
-        if write := electors.replace_third_voter(electorate, ring, ready):
+        if write := elector_rules.replace_third_voter(electorate, ring, ready):
             await self._write(group, declared, write)
 
     async def _list_spares(self, declaration: Declaration) -> list[str]:
@@ -188,8 +188,8 @@ class FleetElectors(HostPart):
         except SteadError as error:
             self._log(group, f"cannot choose the electors: {error}")
             return
-        awaited_count = electors.count_awaited_instances(declaration, declared)
-        decision = electors.decide_after_loss(instances, awaited_count, ring, spares)
+        awaited_count = elector_rules.count_awaited_instances(declaration, declared)
+        decision = elector_rules.decide_after_loss(instances, awaited_count, ring, spares)
         if isinstance(decision, Wait):
             self._log(group, decision.reason)
         elif reason := host.ring.missing_instances_reason:
@@ -266,7 +266,7 @@ def read_electorate(host: Host, group: ServiceGroup, declared: DeclaredElectors)
 
 
 def build_ring_view(view: FleetView, group: ServiceGroup, electorate: ElectorateState) -> RingView:
-    """Collect what core/electors.py needs to know about the hosts, for one group's decision."""
+    """Collect what the elector rules need to know about the hosts, for one group's decision."""
     host, declaration, hosts = view.host, view.declaration, view.hosts
     reachable = [peer for peer in hosts if peer.is_reachable]
     candidates = {*electorate.members, *declaration.electors[str(group)].members}
@@ -318,10 +318,10 @@ def list_differences(view: FleetView) -> list[Finding]:
     host, findings = view.host, []
     for name, declared in view.declaration.electors.items():
         group = ServiceGroup.parse(name)
-        if not electors.differs(declared, host.leases.list_elector_ids(group)):
+        if not elector_rules.differs(declared, host.leases.list_elector_ids(group)):
             continue
         electorate = read_electorate(host, group, declared)
         ring = build_ring_view(view, group, electorate)
-        if finding := electors.find_difference(name, declared, electorate, ring):
+        if finding := elector_rules.find_difference(name, declared, electorate, ring):
             findings.append(finding)
     return findings

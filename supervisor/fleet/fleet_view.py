@@ -27,7 +27,7 @@ from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.progress import warning
 from supervisor.cluster.rollout.core.fleet_mark import StepState
-from supervisor.fleet.core import reports
+from supervisor.fleet.core import host_reports
 from supervisor.fleet.core.change import (
     Change,
     ChangeProgress,
@@ -35,19 +35,19 @@ from supervisor.fleet.core.change import (
     Replacement,
     StepProgress,
 )
-from supervisor.fleet.core.comparison import (
+from supervisor.fleet.core.declaration import ConfigScope, parse_spec
+from supervisor.fleet.core.document import Document, read_document
+from supervisor.fleet.core.group_comparison import (
     Comparison,
     GroupRecord,
     Standing,
     compare_group,
 )
-from supervisor.fleet.core.declaration import ConfigScope, parse_spec
-from supervisor.fleet.core.document import Document, read_document
-from supervisor.fleet.core.ownership import Memory
-from supervisor.fleet.core.selection import OpenChange
-from supervisor.fleet.core.serving import Expectation, require_serving
-from supervisor.fleet.core.state import FleetHost, FleetRevision, FleetService
-from supervisor.fleet.core.statuses import CONVERGED
+from supervisor.fleet.core.group_selection import OpenChange
+from supervisor.fleet.core.service_ownership import Memory
+from supervisor.fleet.core.service_statuses import CONVERGED
+from supervisor.fleet.core.serving_check import Expectation, require_serving
+from supervisor.fleet.core.status_types import FleetHost, FleetRevision, FleetService
 from supervisor.fleet.group_states import NO_CONFIG, GroupStates
 from supervisor.fleet.permits import is_approval_usable
 from supervisor.model.groups.census import GroupMember
@@ -78,7 +78,9 @@ class FleetView:
 
     @cached_property
     def hosts(self) -> list[FleetHost]:
-        hosts = list(reports.iter_hosts(self.host.records, self.host.ring.members, self.document))
+        hosts = list(
+            host_reports.iter_hosts(self.host.records, self.host.ring.members, self.document)
+        )
         name_counts = Counter(member.name for member in hosts)
         hosts = [
             replace(member, has_namesake=True) if name_counts[member.name] > 1 else member
@@ -281,7 +283,7 @@ class FleetView:
 
     @cached_property
     def replacements(self) -> list[Replacement]:
-        """The retained services whose places others take. replacements.py has the rules."""
+        """The retained services whose places others take. service_replacements.py has the rules."""
         if not any(change.retained_services for change in self.content.changes):
             return []  # This spares each start of a service the states of all steps.
         return [item for progress in self.changes for item in progress.list_replacements()]

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from supervisor.fleet.core.comparison import is_edited, is_same_config, is_same_spec
 from supervisor.fleet.core.declaration import ConfigScope
-from supervisor.fleet.core.selection import GroupEdit
+from supervisor.fleet.core.group_comparison import is_edited, is_same_config, is_same_spec
+from supervisor.fleet.core.group_selection import GroupEdit
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.model.spec.spec import ServiceGroup
 

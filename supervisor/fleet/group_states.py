@@ -34,8 +34,8 @@ from supervisor.cluster.rollout.core.document import Result
 from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.document import Document
-from supervisor.fleet.core.releases import GroupState
-from supervisor.fleet.core.reports import Report, read_rejections, read_report
+from supervisor.fleet.core.host_reports import Report, read_rejections, read_report
+from supervisor.fleet.core.release_choice import GroupState
 from supervisor.model.groups.config import NO_REVISION, ConfigDocument
 from supervisor.model.spec.spec import ServiceGroup
 

@@ -15,14 +15,15 @@ from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback, ignore
 
 # Importing these modules registers the handlers of the other requests.
-from supervisor.fleet import (  # noqa: F401
-    collation,
-    depot_token,
+from supervisor.fleet import (
+    depot_token,  # noqa: F401
     drift,
-    group_checks,
-    planning,
+    group_validation,  # noqa: F401
+    postgresql_collation,  # noqa: F401
     publisher,
+    ring_inspection,  # noqa: F401
 )
+from supervisor.fleet.apply_wait import wait_for_revision
 from supervisor.fleet.core.document import FORMAT
 from supervisor.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.fleet.data.keeper import DataKeeper
@@ -32,7 +33,6 @@ from supervisor.fleet.messages import (
     FleetState,
     GetFleet,
 )
-from supervisor.fleet.waiting import wait_for_revision
 
 
 def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:

@@ -30,10 +30,10 @@ from supervisor.fleet.depot_token import DepotToken
 from supervisor.fleet.electors import FleetElectors
 from supervisor.fleet.publisher import Publisher
 from supervisor.fleet.rebooter import Rebooter
-from supervisor.fleet.replacements import DeclaredReplacements
-from supervisor.fleet.secrets.earlier_logins import iter_diverging_secrets
 from supervisor.fleet.secrets.facts import find_stored_name
-from supervisor.fleet.secrets.follower import ReaderFollower
+from supervisor.fleet.secrets.login_rollback_guard import iter_diverging_secrets
+from supervisor.fleet.secrets.reader_follower import ReaderFollower
+from supervisor.fleet.service_replacements import DeclaredReplacements
 
 
 class FleetHooks(FeatureHooks):

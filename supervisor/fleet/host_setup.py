@@ -26,9 +26,9 @@ from steadlib.files import translate_os_errors
 from steadlib.linux.account import HABITAT_USER
 from supervisor.api.host import Host
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.validation import USER_NAME
+from supervisor.fleet.core.declaration_validation import USER_NAME
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.memory_file import MemoryFile
 from supervisor.systemd.host_setup import add_user, has_group, has_user, run_system_command
 
 ACCOUNT_LOCK: Final = threading.Lock()  # useradd fails if another one holds its lock for long.

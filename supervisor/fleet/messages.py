@@ -12,12 +12,12 @@ from msgspec import Struct
 
 from steadlib.errors import ConflictError
 from supervisor.base.control.messages import Duration, OperatorRole, Request
+from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.entrances import Entrances
-from supervisor.fleet.core.outcome import Finding
-from supervisor.fleet.core.selection import OpenChange
-from supervisor.fleet.core.state import (
+from supervisor.fleet.core.group_selection import OpenChange
+from supervisor.fleet.core.status_types import (
     Checkout,
     Convergence,
     FleetHost,

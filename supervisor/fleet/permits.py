@@ -23,7 +23,7 @@ from supervisor.cluster.rollout.core import document
 from supervisor.fleet.core.change import GroupStep
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Content
-from supervisor.fleet.core.releases import follows_channel
+from supervisor.fleet.core.release_choice import follows_channel
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import departed_key

@@ -13,10 +13,10 @@ CheckGroups with a *draft* of each group, for which the host returns a *verdict*
 from msgspec import UNSET, Struct, UnsetType
 
 from supervisor.base.control.messages import OperatorRole, Request
-from supervisor.fleet.core.comparison import Standing
 from supervisor.fleet.core.declaration import ConfigScope
+from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.group_selection import GroupEdit
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.selection import GroupEdit
 
 
 class SecretFacts(Struct, kw_only=True):

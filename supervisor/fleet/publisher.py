@@ -40,10 +40,10 @@ from supervisor.fleet import permits
 from supervisor.fleet.converger import Converger
 from supervisor.fleet.core.change import StepAction
 from supervisor.fleet.core.declaration import ConfigScope, Declaration
+from supervisor.fleet.core.declaration_validation import SUBJECT, validate
 from supervisor.fleet.core.document import FORMAT, Content, encode_document, revise
-from supervisor.fleet.core.releases import GroupState, list_candidates
-from supervisor.fleet.core.reports import read_report
-from supervisor.fleet.core.validation import SUBJECT, validate
+from supervisor.fleet.core.host_reports import read_report
+from supervisor.fleet.core.release_choice import GroupState, list_candidates
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_edits import WantedGroup
 from supervisor.fleet.messages import (
@@ -52,7 +52,7 @@ from supervisor.fleet.messages import (
     StageConfigs,
     build_format_error,
 )
-from supervisor.fleet.publication import Publication
+from supervisor.fleet.revision_building import Publication
 from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.member_versions import require_supported_members

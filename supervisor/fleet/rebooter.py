@@ -1,4 +1,4 @@
-"""Reboot this host during the fleet's window if its system needs that (see core/reboots.py)."""
+"""Reboot this host during the fleet's window if its system needs that (core/reboot_rules.py)."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from supervisor.cluster.departure.driver import Departure
 from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.lease.core.lease import Electorate
 from supervisor.cluster.rollout.freeze import describe_freeze
-from supervisor.fleet.core import reboots
+from supervisor.fleet.core import reboot_rules
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import pack, read_document, unpack
-from supervisor.fleet.core.reboots import RebootReport, Surroundings
+from supervisor.fleet.core.reboot_rules import RebootReport, Surroundings
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.memory_file import MemoryFile
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact
@@ -65,7 +65,7 @@ class Rebooter(SymptomSource):
     def facts(self) -> Mapping[str, bytes]:
         is_rebooting = bool(self._memory.current.rebooted_from)
         report = RebootReport(is_rebooting=True) if is_rebooting else self._queued
-        return {} if report is None else {reboots.FACT_NAME: pack(report)}
+        return {} if report is None else {reboot_rules.FACT_NAME: pack(report)}
 
     async def run(self) -> None:
         host = self._host
@@ -90,7 +90,7 @@ class Rebooter(SymptomSource):
         return bool(self.facts() or self._awaited)
 
     async def _step(self, view: FleetView) -> None:
-        start = reboots.find_window_start(view.declaration.reboots, clock.wall())
+        start = reboot_rules.find_window_start(view.declaration.reboots, clock.wall())
         self._watch_others(view.declaration, is_open=start is not None)
         if self._memory.current.rebooted_from:
             await self._watch_own_reboot()
@@ -152,7 +152,7 @@ class Rebooter(SymptomSource):
             is_leader = any(service.handover.is_leader for service in host.services.values())
             self._queued, self._queued_at = RebootReport(is_leader=is_leader), clock.now()
         queued_s = clock.now() - self._queued_at
-        reason = reboots.explain_wait(
+        reason = reboot_rules.explain_wait(
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
         reason = reason or self._describe_running_job(0.0) or self._describe_client_job()
@@ -215,9 +215,9 @@ class Rebooter(SymptomSource):
     def _iter_reports(self) -> Iterator[tuple[str, str, RebootReport]]:
         """Yield the ID, the name and the report of each other host that has one."""
         host = self._host
-        for member_id in host.records.find_members_with_fact(reboots.FACT_NAME):
+        for member_id in host.records.find_members_with_fact(reboot_rules.FACT_NAME):
             member = host.ring.members.get(member_id)
-            record = read_host_fact(host.records, member_id, reboots.FACT_NAME)
+            record = read_host_fact(host.records, member_id, reboot_rules.FACT_NAME)
             if member is None or member is host.ring.members.me or not (record and record.body):
                 continue
             with suppress(InputError):
@@ -262,7 +262,7 @@ class Rebooter(SymptomSource):
     async def _watch_own_reboot(self) -> None:
         memory, host = self._memory.current, self._host
         if (await host.holder.hello()).boot_id == memory.rebooted_from:
-            if clock.wall() >= memory.rebooted_at + reboots.RETURN_S:
+            if clock.wall() >= memory.rebooted_at + reboot_rules.RETURN_S:
                 self._abandon_reboot("has had no effect")
             return
         is_healthy = all(
@@ -272,7 +272,7 @@ class Rebooter(SymptomSource):
         )
         if not is_healthy or host.spec_errors:
             self._unhealthy_at = clock.now()
-        elif clock.now() >= self._unhealthy_at + reboots.HEALTHY_S:
+        elif clock.now() >= self._unhealthy_at + reboot_rules.HEALTHY_S:
             self._memory.save(rebooted_from="")
             self._log("the host is healthy after its reboot")
 
@@ -290,7 +290,7 @@ class Rebooter(SymptomSource):
                 item.since,
             )
             for item in self._awaited.values()
-            if clock.wall() >= item.since + reboots.RETURN_S
+            if clock.wall() >= item.since + reboot_rules.RETURN_S
         ]
         if self._problem:
             name, since = self._host.sys.hostname, self._memory.current.rebooted_at

@@ -28,24 +28,24 @@ from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.rollout.core.decision import RolloutAction
 from supervisor.cluster.rollout.core.steps import ACTIVE_STEPS
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.fleet import replacements, service_observer
+from supervisor.fleet import service_observer, service_replacements
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.ownership import Managed, with_declared_address
-from supervisor.fleet.core.reports import NO_PERMIT
+from supervisor.fleet.core.host_reports import NO_PERMIT
+from supervisor.fleet.core.service_ownership import Managed, with_declared_address
 from supervisor.fleet.core.service_states import RULES, Action, State, classify
-from supervisor.fleet.core.state import Convergence, FleetService
-from supervisor.fleet.core.statuses import (
+from supervisor.fleet.core.service_statuses import (
     CONVERGED,
     build_blocked,
     build_pending,
     build_status,
     describe_error,
 )
+from supervisor.fleet.core.status_types import Convergence, FleetService
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.installation import Installation
-from supervisor.fleet.memory import MemoryFile
-from supervisor.fleet.withdrawal import Withdrawal
+from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.package_installation import Installation
+from supervisor.fleet.wait_for_clients import Withdrawal
 from supervisor.model.groups.change_outcome import ChangeState
 from supervisor.ring.permits import lacks_permit
 from supervisor.service.instance import Service
@@ -221,7 +221,7 @@ class ServiceDriver:
         for name in (*spec.after, *spec.requires_ready):
             if name in assigned and name not in self._host.services:
                 return build_pending(f"waiting for {name} to be loaded")
-        if host_ahead := replacements.find_host_ahead(view, spec, assigned):
+        if host_ahead := service_replacements.find_host_ahead(view, spec, assigned):
             return build_pending(f"waiting for {host_ahead} to switch first")
         released = self._list_finished_releases(view)
         self._memory.save_service(self._name, Managed(good.spec, view.content.id, is_starting=True))

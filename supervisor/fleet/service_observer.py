@@ -26,7 +26,7 @@ core/service_states.py turns the flags into an action. The first row that applie
 - An edit of the fleet file reaches each group through a *step*, a rollout that has its *turn* once
   the groups that must change first have done so. A removed service is *retained* until all steps
   have succeeded, unless it must *give way* to a successor, which a failure *withdraws* again (see
-  replacements.py).
+  service_replacements.py).
 
 `view.content` is the published revision, and `view.states` looks up the groups' states and specs.
 `service.records.current` has a service's `pin` and its `choice` of a release on this host.
@@ -38,14 +38,14 @@ from collections.abc import Collection
 
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.cluster.rollout.core.target import RolloutTarget
-from supervisor.fleet import replacements
-from supervisor.fleet.core import ownership
+from supervisor.fleet import service_replacements
+from supervisor.fleet.core import service_ownership
 from supervisor.fleet.core.change import StepAction
-from supervisor.fleet.core.comparison import is_same_spec
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.ownership import Managed
+from supervisor.fleet.core.group_comparison import is_same_spec
+from supervisor.fleet.core.service_ownership import Managed
 from supervisor.fleet.core.service_states import Observation
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.model.groups.turns import RolloutRole
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
@@ -70,7 +70,7 @@ def observe_service(
             was_managed=managed is not None,
             is_retained=managed is not None and name in view.list_retained(),
         )
-    is_untouched = managed is not None and ownership.is_untouched(managed, spec)
+    is_untouched = managed is not None and service_ownership.is_untouched(managed, spec)
     if is_withdrawn and is_untouched:
         return Observation(
             is_assigned=True,
@@ -78,20 +78,20 @@ def observe_service(
             was_managed=True,
             is_untouched=True,
             is_withdrawn=True,
-            is_still_needed=replacements.is_still_needed(view, name, assigned),
-            must_give_way=replacements.must_give_way(view, name, assigned),
+            is_still_needed=service_replacements.is_still_needed(view, name, assigned),
+            must_give_way=service_replacements.must_give_way(view, name, assigned),
         )
     if not is_assigned:
         # Only a revision that builds on one that assigned the service here removes it on purpose.
         # An older or concurrent revision merely does not know about it.
-        is_removed = managed is not None and ownership.may_unload(managed, view.content)
+        is_removed = managed is not None and service_ownership.may_unload(managed, view.content)
         return Observation(
             is_loaded=True,
             was_managed=managed is not None,
             is_untouched=is_untouched,
             is_retained=name in view.list_retained(),
             is_removed=is_removed,
-            must_give_way=replacements.must_give_way(view, name, assigned),
+            must_give_way=service_replacements.must_give_way(view, name, assigned),
             lacks_successor=managed is not None and _lacks_successor(view, spec),
         )
     return _observe_assigned(view, spec, managed, is_untouched=is_untouched)
@@ -107,9 +107,11 @@ def _observe_assigned(
     """
     expected = find_expected_spec(view, spec)
     if managed is None and expected is not None:
-        spec = ownership.with_declared_address(spec, parse_spec(expected))
+        spec = service_ownership.with_declared_address(spec, parse_spec(expected))
     # This comparison ignores whether the service is up or down, which has its own flags.
-    has_expected_spec = expected is not None and ownership.has_settings(spec, parse_spec(expected))
+    has_expected_spec = expected is not None and service_ownership.has_settings(
+        spec, parse_spec(expected)
+    )
     should_run = parse_spec(managed.spec).should_run if managed is not None else spec.should_run
     # Both of these texts come from the file, so a change between up and down counts too.
     has_old_spec = managed is not None and not is_same_spec(managed.spec, expected)
@@ -254,4 +256,4 @@ def _lacks_successor(view: FleetView, spec: ServiceSpec) -> bool:
 
 def has_other_hosts(view: FleetView, name: str) -> bool:
     """Return whether other hosts are to run a service that this host loses."""
-    return bool(view.list_assigned(name)) or ownership.expects_hosts(name, view.content)
+    return bool(view.list_assigned(name)) or service_ownership.expects_hosts(name, view.content)

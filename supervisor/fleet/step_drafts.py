@@ -31,11 +31,11 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.fleet.core.change import GroupStep, StepProgress
 from supervisor.fleet.core.change_building import StepDraft
-from supervisor.fleet.core.comparison import is_same_config, is_same_spec
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.ordering import Direction
-from supervisor.fleet.core.releases import GroupState, is_going_back
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.group_comparison import is_same_config, is_same_spec
+from supervisor.fleet.core.release_choice import GroupState, is_going_back
+from supervisor.fleet.core.rollout_order import Direction
+from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.group_edits import WantedGroup, is_new_service
 from supervisor.model.groups.config import (

@@ -14,13 +14,13 @@ from typing import Final
 
 from steadlib.http.connection import LOOPBACK
 from supervisor.api.host import Host
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.health.listeners import (
+from supervisor.fleet.core.apply_outcome import Finding, Kind
+from supervisor.health.check_report_fact import read_report
+from supervisor.health.port_checks import (
     Listeners,
     list_idle_ports,
 )
-from supervisor.health.report_fact import read_report
-from supervisor.health.successes import Successes
+from supervisor.health.success_cache import Successes
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port
 from supervisor.model.private_network import INTERFACE

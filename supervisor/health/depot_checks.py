@@ -19,7 +19,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.planning_messages import CheckDepot
 from supervisor.health.core.evidence import DepotState

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from hart.metafiles import port_number
 from supervisor.certificates.validity import find_certificate
-from supervisor.fleet.core.comparison import read_table
 from supervisor.fleet.core.declaration import DeclaredSite
 from supervisor.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
+from supervisor.fleet.core.group_comparison import read_table
 from supervisor.fleet.fleet_view import FleetView
+from supervisor.health.check_report_fact import read_report
 from supervisor.health.core.judgement import Verdict
 from supervisor.health.core.observations import Observation
 from supervisor.health.core.requirements import Need
-from supervisor.health.report_fact import read_report
 from supervisor.health.site_checks import read_certificates
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.web_table import choose_web_port

@@ -19,7 +19,7 @@ from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.fleet.converger import Converger
 from supervisor.fleet.core.document import read_document
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.gossip.messages import MemberHealth
 from supervisor.health.symptoms.core.incidents import HOST_PROBLEM_DELAY_S

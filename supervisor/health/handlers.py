@@ -9,7 +9,7 @@ from __future__ import annotations
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
-from supervisor.fleet.core.outcome import Finding, Kind
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import (
     CheckFleet,
@@ -17,23 +17,23 @@ from supervisor.fleet.messages import (
     FleetStatus,
     GetFleetStatus,
 )
-from supervisor.health import status
-from supervisor.health.core.problems import is_failure, is_unmet
+from supervisor.health import fleet_status
+from supervisor.health.core.problem_summaries import is_failure, is_unmet
 
 
 @handler()
 async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
-    return await status.build_status(read_view(host, say))
+    return await fleet_status.build_status(read_view(host, say))
 
 
 @handler()
 async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallback) -> FleetStatus:
-    return await status.check_status(host, request, say)
+    return await fleet_status.check_status(host, request, say)
 
 
 @handler()
 async def check_fleet(host: Host, request: CheckFleet, say: ProgressCallback) -> list[Finding]:
-    reply = await status.check_status(host, CheckFleetStatus(wait_s=request.patience_s), say)
+    reply = await fleet_status.check_status(host, CheckFleetStatus(wait_s=request.patience_s), say)
     return [
         Finding(
             Kind.FAILED if is_failure(item) else Kind.BLOCKED,

@@ -14,13 +14,13 @@ from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
 from supervisor.fleet.converger import Converger
-from supervisor.health.checker import Checker
+from supervisor.health.check_scheduler import Checker
 from supervisor.health.depot_checks import DepotCheck
 from supervisor.health.fleet_symptoms import FleetSymptoms
-from supervisor.health.reviewer import VerdictReviewer
-from supervisor.health.symptoms.host_watch import HostWatch
+from supervisor.health.symptoms.disk_memory_clock_watch import HostWatch
+from supervisor.health.symptoms.overdue_waits import WaitWatch
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
-from supervisor.health.symptoms.waits import WaitWatch
+from supervisor.health.verdict_reviewer import VerdictReviewer
 
 
 class HealthHooks(FeatureHooks):

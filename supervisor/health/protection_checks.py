@@ -7,9 +7,9 @@ from typing import Final
 
 from steadlib.linux.service_user import needs_root
 from supervisor.api.host import Host
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.health.service_checks import build_row, is_up, report
+from supervisor.health.process_checks import build_row, is_up, report
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.service.instance import Service
 from supervisor.service.isolation.notices import list_isolation_gaps

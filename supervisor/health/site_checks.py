@@ -28,11 +28,11 @@ from supervisor.certificates.validity import (
     find_certificate,
     has_failed_order,
 )
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.fleet.secrets.authority import is_switch_pending
-from supervisor.health.service_checks import is_up, report
-from supervisor.health.successes import Successes
+from supervisor.fleet.secrets.certificate_authority import is_switch_pending
+from supervisor.health.process_checks import is_up, report
+from supervisor.health.success_cache import Successes
 from supervisor.model import reverse_proxy
 from supervisor.model.groups.config import hash_text
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER

@@ -19,7 +19,7 @@ from hart.toml import dumps
 from stead.project.agent.database_access import usage
 from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
 from supervisor.backups import databases
-from supervisor.backups.database_backups import postgresql, redis, versions
+from supervisor.backups.database_backups import major_versions, postgresql, redis
 from supervisor.backups.programs import DiskGuard, ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
@@ -150,7 +150,7 @@ def test_data_reaches_another_major_version_only_through_a_restore(tmp_path, mon
             assert server.dump(source, dump) == []
             source = create_runner(root, name, conda)
             assert server.load(source, dump, compare=True) == []
-            assert bool(versions.adopt_data(source, conda, dump)) == changes_version
+            assert bool(major_versions.adopt_data(source, conda, dump)) == changes_version
             load(name)
             assert host.service_status(name)["release"] == str(conda.ident)
             assert query(source, *QUERIES[kind]) == "1000"

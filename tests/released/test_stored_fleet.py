@@ -15,9 +15,9 @@ import pytest
 from hart.root import Root
 from stead.apply.backup_keys import derive_service_key
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError
-from supervisor.backups.choice import rank_backup
 from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import Repository
+from supervisor.backups.restore_choice import rank_backup
 from supervisor.fleet.data.directory_mark import read_mark
 from tests.support import forked
 from tests.support.ports import free_port

@@ -2,7 +2,7 @@
 
 import pytest
 
-from supervisor.fleet.core import ownership
+from supervisor.fleet.core import service_ownership
 from supervisor.fleet.service_driver import ServiceDriver
 from supervisor.fleet.step_rollouts import StepRollouts
 from tests.support.sim.fleet.checkers import Rule
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.simulation
 PLANTED_BUGS = {
     Rule.BUDGET: (StepRollouts, "_choose_policy", lambda _, spec: spec.policy.as_single_batch()),
     Rule.ROLES: (ServiceDriver, "_unload", lambda *_: None),
-    Rule.NO_STALE_UNLOAD: (ownership, "may_unload", lambda *_: True),
+    Rule.NO_STALE_UNLOAD: (service_ownership, "may_unload", lambda *_: True),
 }
 
 

@@ -10,7 +10,7 @@ from stead.files.fleet_file import FLEET_KEYS, PLACEMENT_KEYS, TABLES
 from stead.plan.fleet_plan import FleetPlan
 from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.fleet.core.change import StepProgress
-from supervisor.fleet.declared_services import DeclaredServices
+from supervisor.fleet.spec_switching import DeclaredServices
 from supervisor.model.spec.spec import SPEC_KEYS
 from supervisor.model.spec.update_policy import POLICY_KEYS
 from tests.support.sim.fleet.checkers import Rule

@@ -29,7 +29,7 @@ from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
 from stead.plan.records import DeployerKey
-from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.core.status_types import HostSystem
 
 SSH_ADVICE: Final = 'set builder = "{login}" in [fleet]'
 AWS_ADVICE: Final = 'in [fleet], set aws.image = "ubuntu", or a builder with an older system'

@@ -57,8 +57,8 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Build
-from supervisor.fleet.core.releases import is_bundled
-from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.core.release_choice import is_bundled
+from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
 
 if TYPE_CHECKING:

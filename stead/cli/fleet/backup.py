@@ -42,7 +42,7 @@ from supervisor.fleet.data.messages import (
     ListServiceBackups,
     RestoreService,
 )
-from supervisor.fleet.data.obstacles import describe_source
+from supervisor.fleet.data.obstacle_texts import describe_source
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import LATEST, describe_moment
 from supervisor.model.backups.tasks import Catalog

@@ -46,7 +46,6 @@ from steadlib.errors import ConflictError, UnavailableError
 from steadlib.fields import Fields
 from supervisor.certificates.core.documents import INTERNAL_CA
 from supervisor.certificates.messages import ListCertificates
-from supervisor.fleet.core.comparison import Standing, without_keys
 from supervisor.fleet.core.declaration import (
     ConfigScope,
     Declaration,
@@ -57,6 +56,7 @@ from supervisor.fleet.core.declaration import (
     Protection,
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.group_comparison import Standing, without_keys
 from supervisor.fleet.planning_messages import (
     GroupDraft,
     GroupVerdict,

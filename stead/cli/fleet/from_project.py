@@ -19,7 +19,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.files.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project.configuration.project_file import Project
-from supervisor.fleet.core.comparison import without_keys
+from supervisor.fleet.core.group_comparison import without_keys
 from supervisor.model.groups.web_table import WEB_KEY
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 from supervisor.model.spec.update_policy import TrafficCheck

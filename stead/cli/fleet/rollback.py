@@ -33,7 +33,7 @@ from steadlib.errors import ConflictError, NotFoundError
 from steadlib.files import read_text
 from steadlib.limits import FACT_NAME_MAX, FLEET_WAIT_S, HOST_FILE_MAX
 from supervisor.base import clock
-from supervisor.fleet.core.state import FleetRevision
+from supervisor.fleet.core.status_types import FleetRevision
 
 
 def list_earlier_secrets(history: Sequence[FleetRevision], target: FleetRevision) -> dict[str, int]:

@@ -30,7 +30,7 @@ from supervisor.fleet.messages import (
     GetFleet,
     GetFleetStatus,
 )
-from supervisor.health.core.problems import needs_attention
+from supervisor.health.core.problem_summaries import needs_attention
 from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
 
 COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drift")

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from stead.missing_lines import MissingLine
 from stead.plan.backups import name_package
 from stead.plan.implied.settings import Inputs
-from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.reverse_proxy import WEB_SERVER
 
 

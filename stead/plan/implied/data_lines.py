@@ -10,7 +10,7 @@ from stead.plan.backups import list_services_with_data, name_package
 from stead.plan.implied.settings import Inputs
 from stead.plan.placement import place_services
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology
 
 

@@ -9,7 +9,7 @@ from stead.files.fleet_file import FleetFile
 from stead.files.job_lines import build_job_line, runs_jobs_on_each_host
 from stead.missing_lines import MissingLine
 from stead.plan.ring_state import RingState
-from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.group_comparison import Standing
 from supervisor.model.spec.spec import JobMode
 
 

@@ -15,7 +15,7 @@ from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.operations import ForgetSecrets, ReadConfig, ReplaceFiles
 from stead.project.backups.cutover_rules import Checkpoint
 from steadlib.errors import DeniedError
-from supervisor.backups.backup_settings import GroupSettings
+from supervisor.backups.backup_manifest import GroupSettings
 from supervisor.client.local_supervisor import send
 from supervisor.model.messages.config import ApplyConfig, ChangeSecretReaders, StoreSecret
 from supervisor.model.messages.file import RemoveFile, UploadFile

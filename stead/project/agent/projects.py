@@ -59,7 +59,7 @@ def read_raw_record(request: operations.ReadRecord) -> dict[str, object]:
 def is_in_fleet(service: str) -> bool:
     """Return whether a fleet file has taken a project's application over."""
     # Import lazily, because most operations need neither module.
-    from supervisor.fleet.memory import list_managed_services
+    from supervisor.fleet.memory_file import list_managed_services
     from supervisor.model.settings import Settings
 
     return service in list_managed_services(Settings(root=ROOT))

@@ -35,9 +35,9 @@ from stead.project.agent_protocol.replies import (
     SourceContents,
 )
 from stead.project.backups.cutover_rules import Outcome
-from supervisor.backups.backup_catalog import ListedBackup
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.log_catalog import Recovery
+from supervisor.backups.snapshots import ListedBackup
 from supervisor.features.projects.record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 

@@ -2,8 +2,8 @@
 
 from msgspec import Struct
 
-from supervisor.backups.backup_catalog import Snapshot
 from supervisor.backups.log_catalog import LogEntry
+from supervisor.backups.snapshots import Snapshot
 
 
 class Inventory(Struct, kw_only=True):

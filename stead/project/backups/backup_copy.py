@@ -26,8 +26,8 @@ from steadlib.errors import ConflictError, FormatError, ServiceError
 from steadlib.files import write_atomic
 from steadlib.listing import summarize_names
 from steadlib.messages import from_plain, to_plain
-from supervisor.backups.backup_catalog import ListedBackup
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
+from supervisor.backups.snapshots import ListedBackup
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import REPAIR_ADVICE, BackupState
 

@@ -42,8 +42,8 @@ from steadlib.files import make_dirs, translate_os_errors
 from steadlib.limits import KEY_TEXT_MAX
 from steadlib.messages import to_plain
 from steadlib.text import decode_text
-from supervisor.backups import choice
-from supervisor.backups.backup_catalog import ListedBackup, describe_backup
+from supervisor.backups import restore_choice
+from supervisor.backups.snapshots import ListedBackup, describe_backup
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import BackupState
@@ -154,7 +154,7 @@ def suggest_copy(*, is_listing: bool) -> Iterator[None]:
 def show_surviving_backups(hosts: Hosts, *, as_json: bool) -> bool:
     """List the backups that can be read without the data host, and return whether there are any."""
     sources = plan.read_sources(hosts) if hosts.project_record.copy_host else []
-    if snapshots := choice.list_snapshots(sources):
+    if snapshots := restore_choice.list_snapshots(sources):
         warn("the data host is not available, so this list may lack its newest backups")
         show_backups(
             hosts.project, [describe_backup(item, {}) for item in snapshots], as_json=as_json

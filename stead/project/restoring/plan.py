@@ -15,7 +15,7 @@ from stead.project.restoring.restore import Backup, RestoreOptions, list_keys
 from stead.project.restoring.sources import Sources, find_data_holder
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
-from supervisor.backups import choice
+from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import list_ranges
 from supervisor.features.projects.record import Deployment
 from supervisor.model.backups.moments import describe_moment
@@ -103,7 +103,7 @@ def describe_moments(
     return lines
 
 
-def read_sources(hosts: Hosts) -> list[choice.Source]:
+def read_sources(hosts: Hosts) -> list[restore_choice.Source]:
     """Return what the reachable hosts and the backup location have."""
     sources = Sources(hosts, hosts, list_keys(hosts, RestoreOptions(retry_command="")))
     sources.read()
@@ -111,6 +111,8 @@ def read_sources(hosts: Hosts) -> list[choice.Source]:
     return sources.available
 
 
-def show_log_ranges(sources: Sequence[choice.Source]) -> None:
-    for period in list_ranges(choice.list_entries(sources)):
-        say(f"PostgreSQL can be restored to any moment from {choice.describe_range(period)}")
+def show_log_ranges(sources: Sequence[restore_choice.Source]) -> None:
+    for period in list_ranges(restore_choice.list_entries(sources)):
+        say(
+            f"PostgreSQL can be restored to any moment from {restore_choice.describe_range(period)}"
+        )

@@ -23,7 +23,7 @@ from stead.project.steps.postgresql_releases import choose_for_restore
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
-from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.backup_manifest import APPLICATION
 from supervisor.features.projects.record import Deployment
 
 

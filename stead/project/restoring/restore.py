@@ -33,8 +33,8 @@ from stead.project.steps import backups, removal
 from steadlib.cli.console import say, warn
 from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
-from supervisor.backups import choice
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups import restore_choice
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import is_in_future
@@ -71,7 +71,7 @@ class RestoreOptions(Struct, frozen=True, kw_only=True):
 class Backup(Struct, frozen=True, kw_only=True):
     """The chosen data, and how the data host reads it."""
 
-    choice: choice.Choice
+    choice: restore_choice.Choice
     access: RepositoryAccess
     made_with: BackupReleases
     newest_generation: int  # The highest generation in any source.
@@ -111,10 +111,10 @@ class Search:
                 self.sources.errors[hosts.project.backup_location] = error
         self.sources.read(options.local_copy, skips_remote=skips_remote)
         self._goal = read_goal(origin, options)
-        self._newest_generation = choice.find_newest_generation(self.sources.available)
+        self._newest_generation = restore_choice.find_newest_generation(self.sources.available)
         self._require_backups()
-        self.chosen = self._best = choice.choose(self.sources.available, self._goal)
-        is_doubtful = choice.may_be_outdated(
+        self.chosen = self._best = restore_choice.choose(self.sources.available, self._goal)
+        is_doubtful = restore_choice.may_be_outdated(
             self.sources.available, self._goal, self.chosen, self.sources.errors
         )
         if is_doubtful and not options.allows_differences:
@@ -130,7 +130,9 @@ class Search:
         """Raise the error of the main location, if no source has a backup."""
         retry_command, project = self._options.retry_command, self._hosts.project
         available = self.sources.available
-        snapshots = choice.list_snapshots(choice.list_binding(available, self._goal) or available)
+        snapshots = restore_choice.list_snapshots(
+            restore_choice.list_binding(available, self._goal) or available
+        )
         for snapshot in snapshots:
             if is_in_future(snapshot.at, clock.wall()):
                 warn(
@@ -165,7 +167,7 @@ class Search:
         at = self._goal.at
         needs_log = at != LATEST and "postgresql" in made_with.groups
         if at is not None and needs_log and chosen.log is None:
-            raise choice.build_refusal(self.sources.available, at)
+            raise restore_choice.build_refusal(self.sources.available, at)
         if at == LATEST and "postgresql" in made_with.groups and chosen.log is None:
             warn("no archived log is newer than the backup, so PostgreSQL comes from a dump")
         is_later = at is not None and chosen.backup.at > at
@@ -194,7 +196,7 @@ class Search:
             if not options.allows_differences and not wants_newest:
                 raise error
             warn(str(error))
-        end = choice.find_log_end(
+        end = restore_choice.find_log_end(
             self.sources.available, self._newest_generation, is_lost=self._goal.is_lost
         )
         if options.at is None and end and end.recovery.until > chosen.database_moment:
@@ -211,19 +213,19 @@ class Search:
         if not is_unreadable and not (log and isinstance(error, ServiceError)):
             raise error
         damaged = log.source if log else self.chosen.source
-        self.sources.available = choice.exclude(
+        self.sources.available = restore_choice.exclude(
             self.sources.available, self.chosen, is_log=log is not None
         )
         try:
-            other = choice.choose(self.sources.available, self._goal)
+            other = restore_choice.choose(self.sources.available, self._goal)
         except NotFoundError, ConflictError:
             raise error from None
         lacks_moment = other.log is None and self._goal.at not in (None, LATEST)
-        loss_s = choice.measure_loss(self._best, other)
+        loss_s = restore_choice.measure_loss(self._best, other)
         if math.isinf(loss_s) or (log and lacks_moment):
             raise error
         gives_up_log = log is not None and other.log is None
-        is_older = gives_up_log or loss_s > choice.FALLBACK_LOSS_MAX_S
+        is_older = gives_up_log or loss_s > restore_choice.FALLBACK_LOSS_MAX_S
         if is_older and not self._options.allows_differences:
             error.next = (
                 f"to restore data that is about {format_duration(round(loss_s))} older: "
@@ -251,7 +253,7 @@ def list_keys(origin: Hosts, options: RestoreOptions) -> list[str]:
     return list(dict.fromkeys(filter(None, candidates)))
 
 
-def read_goal(origin: Hosts, options: RestoreOptions) -> choice.Goal:
+def read_goal(origin: Hosts, options: RestoreOptions) -> restore_choice.Goal:
     record, holder = origin.project_record, find_data_holder(origin)
     last = removal.read_last_deployment(origin)
     has_copy_host = any(host.id == record.copy_host for host in origin.connected)
@@ -263,7 +265,7 @@ def read_goal(origin: Hosts, options: RestoreOptions) -> choice.Goal:
         is_from_copy=options.local_copy is not None or has_copy_host,
     )
     first = record.restore if record.generation >= last.generation else None
-    return choice.Goal(
+    return restore_choice.Goal(
         service=origin.project.service,
         known=known,
         backup_id=options.backup_id,

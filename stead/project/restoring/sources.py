@@ -19,8 +19,8 @@ from stead.project.restoring.reverted_hosts import has_reverted_data
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import walk
-from supervisor.backups.choice import Source
 from supervisor.backups.log_catalog import LOG_SUFFIX
+from supervisor.backups.restore_choice import Source
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.storage.project_paths import PROJECTS_DIR
 

@@ -27,7 +27,7 @@ from stead.project.steps import application, removal, restore_settings
 from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from steadlib.polling import poll_until
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.features.projects.record import Restore
 from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.messages.deploy import ListRollouts

@@ -29,7 +29,7 @@ from stead.project.configuration import variables
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url
-from supervisor.backups.backup_settings import GroupSettings, StagedBackup
+from supervisor.backups.backup_manifest import GroupSettings, StagedBackup
 
 GENERATED_URL = re.compile(
     r"postgresql://\w+:(?P<password>[0-9a-f]{32,})@\[?([^/\]]+)\]?:(\d+)/\w+"

@@ -25,7 +25,7 @@ from stead.project.steps import settings
 from stead.project.steps.build import preview_package
 from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, SteadError, with_next
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.model.verdict import is_serving
 
 

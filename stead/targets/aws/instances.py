@@ -38,7 +38,7 @@ from stead.targets.aws.stacks import fetch_stack
 from stead.targets.cloud import Instance
 from steadlib.errors import InputError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import write_atomic
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 
 PLUGIN: Final = "session-manager-plugin"
 PLUGIN_PAGE: Final = (

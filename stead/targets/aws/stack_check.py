@@ -28,7 +28,7 @@ from stead.targets.aws.core.differences import (
 from stead.targets.aws.core.ingress import compare_groups, list_group_names
 from stead.targets.cloud import Instance
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 from supervisor.health.core.observations import ProblemKind
 from supervisor.model.verdict import Level
 

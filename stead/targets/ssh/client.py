@@ -7,7 +7,7 @@ from typing import Any
 
 from stead.targets.ssh.connections import Connections
 from supervisor.base.control.client import PartCallback, ProgressCallback
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 
 
 class SshClient:

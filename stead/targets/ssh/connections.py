@@ -49,7 +49,7 @@ from supervisor.base.control.client import (
     ignore,
 )
 from supervisor.fleet.core.declaration import DeclaredHost
-from supervisor.fleet.core.validation import MEMBER_ID
+from supervisor.fleet.core.declaration_validation import MEMBER_ID
 from supervisor.fleet.messages import FleetState, GetFleet
 from supervisor.fleet.planning_messages import InspectRing
 from supervisor.model.messages.ring import ListMembers

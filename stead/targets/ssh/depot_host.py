@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from stead.files.fleet_file import FleetFile, find_depot_host
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.depot_access import DEPOT_ROLE, find_declared_depot_host
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.messages import FleetState
 
 

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from supervisor.backups.database_backups.contents import find_differences, summarize_mariadb
+from supervisor.backups.database_backups.dump_comparison import find_differences, summarize_mariadb
 from supervisor.backups.programs import ProgramRunner
 
 DATA_SUBDIRECTORY: Final = "tables"  # MariaDB's data directory, relative to that of the service.

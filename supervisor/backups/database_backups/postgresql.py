@@ -23,7 +23,7 @@ from typing import Final
 
 from hart.runtime.database_data import COLLATION_FILE, EXTENSIONS_FILE
 from steadlib.errors import ServiceError
-from supervisor.backups.database_backups.contents import (
+from supervisor.backups.database_backups.dump_comparison import (
     ColumnOrders,
     find_differences,
     summarize_postgresql,

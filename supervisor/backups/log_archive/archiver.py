@@ -23,8 +23,8 @@ from msgspec.structs import replace
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import walk, write_atomic
-from supervisor.backups.log_archive import locks, server, transfers
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive import cleanup_locks, server_access, transfers
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.transfers import Transfer
 from supervisor.backups.log_catalog import (
@@ -99,7 +99,7 @@ class Duty(Struct):
 
 
 class Archiver:
-    """The archiver of one server. That of a group's leader has a `lease_file` (see locks.py)."""
+    """The archiver of one server. A group's leader has a `lease_file` (see cleanup_locks.py)."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class Archiver:
         lease_file: Path | None = None,
     ) -> None:
         self._host, self._find_server, self._pace = host, find_server, pace
-        self._lease_file, self._takeover_at = lease_file, clock.now() + locks.TAKEOVER_S
+        self._lease_file, self._takeover_at = lease_file, clock.now() + cleanup_locks.TAKEOVER_S
         self._stop = threading.Event()
         self._pruned_at = clock.now()
         self._spool, self._state = host.open_spool(), host.read_state()
@@ -140,7 +140,7 @@ class Archiver:
     def _may_clean_up(self) -> bool:
         if self._lease_file is None:
             return True
-        return not self._stop.is_set() and locks.is_renewed(self._lease_file)
+        return not self._stop.is_set() and cleanup_locks.is_renewed(self._lease_file)
 
     def _take_over(self, repository: LogRepository) -> bool:
         """Remove a former leader's lock, or return False if its restic may still be running."""
@@ -188,7 +188,7 @@ class Archiver:
         if not address.host and (self._receiver is None or self._streaming.failures):
             self._host.prepare_server(address)
         client, chain = self._host.connect(address), self._spool.read_chain()
-        reading = server.read_position(client, chain.id if chain else "")
+        reading = server_access.read_position(client, chain.id if chain else "")
         self._clock_offset_s = clock.wall() - reading.mark.at
         if (
             chain is None
@@ -314,7 +314,7 @@ class Archiver:
         if repository.is_in_use():  # A leader that was lost during a save has left a shared lock.
             self._retention.due_at = clock.now() + IN_USE_RETRY_S
             return
-        guard = locks.CleanupGuard(self._may_clean_up)
+        guard = cleanup_locks.CleanupGuard(self._may_clean_up)
         self._write_state()
         if self._has_garbage:
             repository.check_and_repair(guard)

@@ -4,7 +4,7 @@ The fields of a `LogEntry` are the tags of its snapshot. A base backup has two s
 and then its entry, which is only saved if pg_basebackup has succeeded. Adding tags later would need
 an exclusive lock, which the stale lock of a lost host can block.
 
-The methods that take an exclusive lock have a `guard`, which can stop them (see locks.py).
+The methods that take an exclusive lock have a `guard`, which can stop them (see cleanup_locks.py).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.limits import GIB
 from supervisor.backups.data_set import DataSet
-from supervisor.backups.log_archive import locks
+from supervisor.backups.log_archive import cleanup_locks
 from supervisor.backups.log_catalog import LOG_SUFFIX, LogEntry
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
 from supervisor.backups.programs import DiskGuard
@@ -84,20 +84,20 @@ class LogRepository(Struct, frozen=True):
 
     def has_interrupted_cleanup(self) -> bool:
         """Return whether the only locks are those of a cleanup by the last host that has saved."""
-        if not (found := locks.read_locks(self.restic)):
+        if not (found := cleanup_locks.read_locks(self.restic)):
             return False
         rows = self._list_snapshots()
-        return bool(rows) and locks.are_left_by(found, rows[-1]["hostname"])
+        return bool(rows) and cleanup_locks.are_left_by(found, rows[-1]["hostname"])
 
     def remove_all_locks(self) -> None:
         self.restic.run("unlock", "--remove-all", deadline_s=QUERY_TIMEOUT_S)
 
     def is_in_use(self) -> bool:
         """Remove the stale locks, and return whether another program may still hold one."""
-        if not locks.list_lock_ids(self.restic):
+        if not cleanup_locks.list_lock_ids(self.restic):
             return False
         self.restic.unlock()
-        return bool(locks.list_lock_ids(self.restic))
+        return bool(cleanup_locks.list_lock_ids(self.restic))
 
     def save_piece(
         self,

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.backups import log_rules
-from supervisor.backups.log_archive import server
+from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import LogEntry, parse_identity
 from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Reading
@@ -91,13 +91,13 @@ class Spool:
         """Wait briefly until the receiver, if it is connected, has all commits up to now."""
         deadline = time.monotonic() + CATCH_UP_S
         with suppress(ServiceError):
-            first = reading = server.read_position(client, chain.id)
+            first = reading = server_access.read_position(client, chain.id)
             while chain.is_continued_by(reading) and reading.received:
                 chain = self.record(chain, reading)
                 if chain.mark.at >= first.mark.at or time.monotonic() > deadline:
                     break
                 time.sleep(CATCH_UP_POLL_S)
-                reading = server.read_position(client, chain.id)
+                reading = server_access.read_position(client, chain.id)
         return chain
 
     def save(self, chain: Chain, repository: LogRepository) -> Chain:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, StorageError, UnavailableError
-from supervisor.backups.log_archive import server
+from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.spool import Spool, build_entry
 from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Mark
@@ -26,7 +26,13 @@ BASE_TIMEOUT_S: Final = 12 * 3600.0
 SENDER_OPTIONS: Final = "-c wal_sender_timeout=15s"
 # The base backup needs no log of its own, because the receiver is already running.
 BASE_BACKUP: Final = (
-    *("pg_basebackup", server.STREAM_CONNECTION, "--no-password", "--pgdata=-", "--format=tar"),
+    *(
+        "pg_basebackup",
+        server_access.STREAM_CONNECTION,
+        "--no-password",
+        "--pgdata=-",
+        "--format=tar",
+    ),
     *("--wal-method=none", "--checkpoint=fast", "--no-estimate-size"),
 )
 
@@ -80,9 +86,11 @@ def receive_log(
             path.write_bytes(b"")
     options = ("--no-password", "--no-loop", "--status-interval=1", "--directory=.")
     receiver = client.with_directory(
-        spool.segments_dir, PGAPPNAME=server.name_receiver(chain.id), PGOPTIONS=SENDER_OPTIONS
+        spool.segments_dir,
+        PGAPPNAME=server_access.name_receiver(chain.id),
+        PGOPTIONS=SENDER_OPTIONS,
     )
-    with receiver.start("pg_receivewal", server.STREAM_CONNECTION, *options) as process:
+    with receiver.start("pg_receivewal", server_access.STREAM_CONNECTION, *options) as process:
         last_inputs = None
         while process.poll() is None:
             if cancelled.wait(POLL_S):
@@ -104,7 +112,7 @@ def save_base(
     with client.start(*BASE_BACKUP, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         data_id, size = repository.save_base_data(process.stdout, chain.generation, guard)
-    end = server.read_position(client, chain.id)
+    end = server_access.read_position(client, chain.id)
     if not chain.is_continued_by(end):
         raise ConflictError("PostgreSQL", "was replaced during its base backup")
     entry = build_entry(replace(chain, mark=end.mark), chain.mark.lsn // SEGMENT_SIZE)

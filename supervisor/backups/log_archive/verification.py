@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_catalog import choose_recovery
 from supervisor.backups.programs import ProgramRunner

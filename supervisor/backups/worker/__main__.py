@@ -19,7 +19,7 @@ import msgspec
 from steadlib.errors import SteadError
 from steadlib.limits import MIB
 from steadlib.messages import to_plain
-from supervisor.backups.worker import converting, copying, restoring, saving, standby_log
+from supervisor.backups.worker import moving, postgresql_upgrade, restoring, saving, standby_log
 from supervisor.base.control.client import encode_failure
 from supervisor.model.backups import tasks
 from supervisor.model.backups.tasks import AnyTask, Outcome
@@ -62,7 +62,7 @@ def run(task: AnyTask, stop: threading.Event) -> object:
         case tasks.Stage():
             result = restoring.stage(task)
         case tasks.Convert():
-            converting.convert(task)
+            postgresql_upgrade.convert(task)
         case tasks.Switch():
             result = restoring.switch(task)
         case _:
@@ -75,11 +75,11 @@ def run_move(
 ) -> object:
     match task:
         case tasks.TakeCopy():
-            return copying.take_copy(task)
+            return moving.take_copy(task)
         case tasks.ServeCopies():
-            copying.serve_copies(task, stop)
+            moving.serve_copies(task, stop)
         case tasks.FetchCopy():
-            copying.fetch_copy(task)
+            moving.fetch_copy(task)
         case _:
             assert_never(task)
     return None

@@ -22,9 +22,8 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
 from steadlib.listing import summarize_names
-from supervisor.backups import choice, databases, kept_packages, log_catalog
-from supervisor.backups.backup_catalog import Snapshot
-from supervisor.backups.backup_settings import APPLICATION, StagedBackup
+from supervisor.backups import databases, kept_packages, log_catalog, restore_choice
+from supervisor.backups.backup_manifest import APPLICATION, StagedBackup
 from supervisor.backups.data_directory import Exchange
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups.postgresql import DATA_SUBDIRECTORY
@@ -33,8 +32,9 @@ from supervisor.backups.log_catalog import LogEntry, Recovery
 from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import COPIES_DIR, Repository
+from supervisor.backups.snapshots import Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
-from supervisor.backups.worker.workspace import (
+from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
     get_place,
@@ -98,8 +98,8 @@ def read_generation(task: ReadGeneration) -> int:
     data, place = open_data_set(task), get_place(task)
     snapshots = _list_snapshots(data.open_repository(place))
     entries = open_log_repository(data, place).list_entries()
-    source = choice.Source(name=place, snapshots=snapshots, log=entries)
-    return choice.find_newest_generation([source])
+    source = restore_choice.Source(name=place, snapshots=snapshots, log=entries)
+    return restore_choice.find_newest_generation([source])
 
 
 @contextmanager
@@ -117,7 +117,7 @@ def read_newest_backup(task: ReadNewestBackup) -> NewestBackup | None:
             if not (task.dry_run or repository.is_local):
                 repository.create()
             return None
-        newest_first = sorted(snapshots, key=choice.rank_backup, reverse=True)
+        newest_first = sorted(snapshots, key=restore_choice.rank_backup, reverse=True)
         read = partial(_read_backup, task, repository, data.directory)
         return read_first_intact(newest_first, read)
 
@@ -183,7 +183,7 @@ def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> S
     usable.update(recovery.generation for recovery in log_catalog.list_recoveries(entries))
     if not usable:
         return None
-    source = choice.Source(
+    source = restore_choice.Source(
         name="the backup location",
         snapshots=snapshots,
         log=[entry for entry in entries if entry.generation in usable],
@@ -192,17 +192,17 @@ def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> S
     if not snapshots and not task.backup_id:
         moment = None if task.at == LATEST else task.at
         if (recovery := log_catalog.choose_recovery(source.log, moment)) is None:
-            raise choice.build_refusal([source], moment or 0.0)
+            raise restore_choice.build_refusal([source], moment or 0.0)
         return Selection(recovery=recovery)
-    last_id = max(snapshots, key=choice.rank_backup).id if snapshots else ""
-    goal = choice.Goal(
+    last_id = max(snapshots, key=restore_choice.rank_backup).id if snapshots else ""
+    goal = restore_choice.Goal(
         service=task.service,
         known=Lineage(generation=max(usable), base_backup=last_id, has_turns=True),
         backup_id=task.backup_id,
         at=task.at,
         first_backup=last_id,
     )
-    chosen = choice.choose([source], goal)
+    chosen = restore_choice.choose([source], goal)
     if chosen.is_short and task.at != LATEST and not task.allows_differences:
         reached = describe_moment(chosen.database_moment)
         cause = f"needs PostgreSQL's log, which is only archived until {reached}"
@@ -222,8 +222,8 @@ def stage(task: Stage) -> RestorePoint | None:
     entries = log.list_entries() if task.kind == "postgresql" and not task.is_separate else []
     if (selection := select(task, snapshots, entries)) is None:
         return None
-    source = choice.Source(name=place, snapshots=snapshots, log=entries)
-    point = selection.describe(choice.find_newest_generation([source]))
+    source = restore_choice.Source(name=place, snapshots=snapshots, log=entries)
+    point = selection.describe(restore_choice.find_newest_generation([source]))
     if task.dry_run:
         return point
     area = StagingArea(data, RESTORE_PURPOSE, data.directory)

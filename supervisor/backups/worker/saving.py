@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from steadlib.errors import NotFoundError
 from supervisor.backups import databases
 from supervisor.backups.backup_job import Subject, record_run, run_steps
-from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.backup_manifest import APPLICATION
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
 from supervisor.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
-from supervisor.backups.worker.workspace import (
+from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
     get_place,

@@ -53,8 +53,8 @@ from supervisor.features.notifications.core.incident_rules import (
 from supervisor.features.notifications.message import validate_webhook_url
 from supervisor.features.projects.core import verdict
 from supervisor.features.projects.project_views import view_projects
-from supervisor.health.symptoms.review import review_symptoms
 from supervisor.health.symptoms.ring_symptoms import list_symptoms
+from supervisor.health.symptoms.symptom_reviewer import review_symptoms
 from supervisor.model.symptom import Symptom
 from supervisor.model.verdict import Level
 from supervisor.ring.write_retry import retry_on_stale_write

@@ -24,7 +24,7 @@ from supervisor.features.metrics.core.spans import SAMPLE_S, seconds_until_sampl
 from supervisor.features.metrics.counters import UsageReader, read_host_usage, read_request_counts
 from supervisor.features.metrics.store import add_sample
 from supervisor.gossip.messages import MemberHealth
-from supervisor.health.summaries.overview import count_services
+from supervisor.health.summaries.hosts_overview import count_services
 from supervisor.service.request_counters import REQUEST_COUNTERS_DIR
 
 if TYPE_CHECKING:

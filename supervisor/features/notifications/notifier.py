@@ -58,8 +58,8 @@ from supervisor.features.projects.project_views import view_projects
 from supervisor.fleet.core.document import read_selector
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.health.symptoms.core.incidents import Incident, update_incidents
-from supervisor.health.symptoms.review import review_symptoms
 from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
+from supervisor.health.symptoms.symptom_reviewer import review_symptoms
 from supervisor.model.groups.fact_view import read_host_fact
 from supervisor.model.settings import format_listen_address
 from supervisor.model.spec.spec import ServiceGroup

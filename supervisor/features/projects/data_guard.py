@@ -1,7 +1,7 @@
 """Keep a project's services from starting with an emptied data directory, as a fleet's are.
 
 `stead up` and `stead restore` place a project's data themselves, so of the rules in
-supervisor/fleet/core/data_states.py only that for emptied data applies, on each host alone.
+supervisor/fleet/core/data_start_rules.py only that for emptied data applies, on each host alone.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.features.projects.data_marks import DataMark, find_mark, suggest_remedies
-from supervisor.fleet.core.data_states import Situation, Verdict
-from supervisor.fleet.data.obstacles import describe_obstacle
-from supervisor.fleet.data.passing_files import PassingFiles
+from supervisor.fleet.core.data_start_rules import Situation, Verdict
+from supervisor.fleet.data.obstacle_texts import describe_obstacle
 from supervisor.fleet.data.service_data import FILES_POLL_S
-from supervisor.fleet.data.undeclared import UndeclaredData
+from supervisor.fleet.data.temporary_files import PassingFiles
+from supervisor.fleet.data.undeclared_guard import UndeclaredData
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.instance import Service

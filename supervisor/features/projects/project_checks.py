@@ -35,7 +35,7 @@ from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import is_service_healthy
 from supervisor.gossip.messages import MemberHealth
 from supervisor.health.symptoms.core.incidents import is_broken
-from supervisor.health.symptoms.waits import describe_service_wait
+from supervisor.health.symptoms.overdue_waits import describe_service_wait
 from supervisor.holder import sock_diag
 from supervisor.model.backups.backup_state import STATE_FILE, BackupState
 from supervisor.model.groups.census import ServiceFailure

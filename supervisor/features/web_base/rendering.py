@@ -23,7 +23,7 @@ from steadlib.errors import NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.web.pages import HEADERS, STATIC, Pages, ago, shortened, static_file
 from supervisor.base import clock
-from supervisor.health.summaries import groups
+from supervisor.health.summaries import groups_overview
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.service_level import get_service_level
 from supervisor.model.verdict import (
@@ -46,7 +46,7 @@ def _load_templates() -> Pages:
         "log_text": escape_log,
         "plain": sanitize_text,
         "names": format_hostnames,
-        "short": groups.shorten_release,
+        "short": groups_overview.shorten_release,
         "stamp": clock.format_timestamp,
         "since": format_relative_time,
         "service_level": lambda row: get_service_level(row).label,

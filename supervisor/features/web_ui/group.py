@@ -28,7 +28,7 @@ from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import count_instances
 from supervisor.features.web_ui.hosts import get_host_line, list_idle_hosts
 from supervisor.gossip.messages import MemberHealth
-from supervisor.health.summaries.groups import build_member_row, find_pending_release
+from supervisor.health.summaries.groups_overview import build_member_row, find_pending_release
 from supervisor.health.symptoms.ring_symptoms import iter_host_symptoms
 from supervisor.model.groups.census import Census, GroupMember
 from supervisor.model.groups.jobs import all_jobs

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from steadlib.errors import InputError, NotFoundError
 from supervisor.base import clock
 from supervisor.gossip.messages import MemberHealth, Record
-from supervisor.health.summaries import overview
-from supervisor.health.summaries.overview import HostLine, HostSummary
+from supervisor.health.summaries import hosts_overview
+from supervisor.health.summaries.hosts_overview import HostLine, HostSummary
 from supervisor.model.groups import facts
 from supervisor.model.groups.fact_view import read_group_rows, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
@@ -67,7 +67,7 @@ def list_idle_hosts(host: Host) -> dict[str, list[str]]:
 
 def summarize_hosts(host: Host) -> list[HostSummary]:
     """Summarize all hosts that have not left the ring, listing those with problems first."""
-    return overview.summarize_hosts(
+    return hosts_overview.summarize_hosts(
         host.ring.members,
         host.census,
         partial(_read_host_fact, host, facts.read_host),
@@ -83,7 +83,9 @@ def build_host_lines(host: Host, summaries: Iterable[HostSummary]) -> list[HostL
         version = _read_host_fact(host, facts.read_version, summary.member.id.hex())
         row = member_row(host.ring, summary.member, now, lambda at: at + offset)
         lines.append(
-            overview.build_host_line(summary, row, version.build if version is not None else "")
+            hosts_overview.build_host_line(
+                summary, row, version.build if version is not None else ""
+            )
         )
     return lines
 
@@ -99,7 +101,7 @@ def get_host_line(host: Host, member_id: str) -> HostLine:
         raise NotFoundError(
             f"host {member_id[:40]}", "is not in this ring", next="see / for all hosts"
         )
-    summaries = overview.summarize_hosts(
+    summaries = hosts_overview.summarize_hosts(
         matches,
         host.census,
         partial(_read_host_fact, host, facts.read_host),

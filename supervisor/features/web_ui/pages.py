@@ -81,14 +81,14 @@ from supervisor.features.web_ui.session import set_cookie
 from supervisor.fleet.core.document import read_selector
 from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
-from supervisor.health.summaries import overview
-from supervisor.health.summaries.groups import (
+from supervisor.health.summaries import hosts_overview
+from supervisor.health.summaries.groups_overview import (
     ChangeLine,
     GroupLine,
     build_change_lines,
     build_group_line,
 )
-from supervisor.health.summaries.overview import HostFilter, HostLine
+from supervisor.health.summaries.hosts_overview import HostFilter, HostLine
 from supervisor.health.symptoms.ring_symptoms import (
     describe_isolation,
     find_blocked_rollouts,
@@ -279,7 +279,7 @@ async def show_home(context: PageContext) -> Page:
         "counts": group_list.counts,
         "other_drift": fleet.drift,
         "projects": [service for service, _, _ in await load_projects(host)],
-        "totals": overview.compute_totals(summaries, host.census),
+        "totals": hosts_overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
         "rollouts": rollout_groups[:PAGE_SIZE],
         "frozen": group_list.frozen,
@@ -354,7 +354,7 @@ def _list_incidents(host: Host, group_list: GroupList) -> list[IncidentLine]:
     jobs = all_jobs(host.records, host.ring.members)
     rollouts = {line.name: line.status.result for line in group_list.groups}
     return build_incident_lines(
-        overview.collapse_healthy_members(host.census),
+        hosts_overview.collapse_healthy_members(host.census),
         jobs,
         rollouts,
         clock.wall(),

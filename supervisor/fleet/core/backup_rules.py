@@ -26,7 +26,7 @@ from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule, due_after
 from supervisor.base.text import shorten_line
 from supervisor.fleet.core.data_reports import BackupReport
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, DeclaredData
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.model.backups.backup_state import (
     BACKUP_GRACE_MIN_S,
     HOST_PLACE,

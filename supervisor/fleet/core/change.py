@@ -10,7 +10,7 @@ state in the group's rollout document, so a change needs no controller.
   have changed then return to their bases, in the reverse order. A service that has changed its
   group returns at once.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
-  returns, but it is *withdrawn* if it takes the place of a retained service (see replacements.py).
+  returns, but it is *withdrawn* (unloaded) if it takes the place of a retained service.
 - The step of a group that was not working is not cancelled, and never returns either.
 - A server keeps its second password, and so does not return, while a client keeps using that.
   A new client does not count.

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from supervisor.fleet.core.change import Change, GroupStep, RetainedService
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite, parse_spec
-from supervisor.fleet.core.ordering import Direction, arrange_stages
+from supervisor.fleet.core.rollout_order import Direction, arrange_stages
 
 
 class StepDraft(Struct, frozen=True, kw_only=True):

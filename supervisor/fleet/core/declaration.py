@@ -53,7 +53,7 @@ class DeclaredHost(Struct, frozen=True, omit_defaults=True):
 
 
 class DeclaredElectors(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The hosts that should vote on a group's leader. core/electors.py has the rules."""
+    """The hosts that should vote on a group's leader. core/elector_rules.py has the rules."""
 
     roles: tuple[str, ...]
     members: tuple[str, ...]  # Member IDs.
@@ -121,7 +121,7 @@ class Protection(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the file says about a service's data. core/data_states.py has the rules."""
+    """What the file says about a service's data. core/data_start_rules.py has the rules."""
 
     is_disposable: bool = False  # `disposable-data`: it needs no backup, and may start empty.
     is_separate: bool = False  # `separate-data`: each host may keep its own, different files.
@@ -159,7 +159,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When the hosts may reboot for patches. core/reboots.py has the rules."""
+    """When the hosts may reboot for patches. core/reboot_rules.py has the rules."""
 
     schedule: str = ""  # A cron expression for the start of each window. Empty means never.
     window_s: float = REBOOT_WINDOW_S
@@ -167,7 +167,7 @@ class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StagedAuthority(Struct, frozen=True, kw_only=True):
-    """A certificate authority to which the hosts switch. secrets/authority.py has the rules."""
+    """A certificate authority to which the hosts switch (see secrets/certificate_authority.py)."""
 
     version: int  # The version under which its account and certificates are stored.
     name: str  # As in the file's `certificates`.

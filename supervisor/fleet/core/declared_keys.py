@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hart.config.secret_reference import references
-from supervisor.fleet.core.comparison import GroupRecord, read_table, without_keys
+from supervisor.fleet.core.group_comparison import GroupRecord, read_table, without_keys
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.config_form import flatten_leaves

@@ -28,13 +28,13 @@ from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
 from supervisor.fleet.core.change import Change
 from supervisor.fleet.core.declaration import Declaration, parse_spec
-from supervisor.fleet.core.first_format import (
+from supervisor.fleet.core.declaration_validation import SUBJECT, validate
+from supervisor.fleet.core.document_format_1 import (
     FirstContent,
     SpecChange,
     with_unknown_scopes,
 )
-from supervisor.fleet.core.state import Checkout, FleetRevision
-from supervisor.fleet.core.validation import SUBJECT, validate
+from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records

@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.status_types import Convergence
 
 
 class Observation(Struct, frozen=True, kw_only=True):

@@ -18,7 +18,8 @@ from supervisor.api.waiter import wait_for_change
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.data_reports import DataStatus, Migration
 from supervisor.fleet.data import checkpoints
-from supervisor.fleet.data.backups import read_location
+from supervisor.fleet.data.backup_scheduler import read_location
+from supervisor.fleet.data.client_pause import list_paused_clients
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.messages import (
     AcceptData,
@@ -27,10 +28,9 @@ from supervisor.fleet.data.messages import (
     ListServiceBackups,
     RestoreService,
 )
-from supervisor.fleet.data.migrations import list_migrations
-from supervisor.fleet.data.pause import list_paused_clients
+from supervisor.fleet.data.migrations_after_restore import list_migrations
 from supervisor.fleet.data.ring_view import RingView
-from supervisor.fleet.data.worker import run_task
+from supervisor.fleet.data.worker_tasks import run_task
 from supervisor.model.backups.tasks import (
     Catalog,
     ListBackups,

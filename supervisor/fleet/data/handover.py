@@ -4,7 +4,8 @@ The *target* publishes a request, and this host responds with a series of *offer
 that the target fetches, verifies and then confirms as *staged*.
 
 1. The first copies are taken while the service runs, so that the last one has few changes.
-2. The service's clients are paused (see pause.py). It is stopped, and the last copy is offered.
+2. The service's clients are paused (see client_pause.py). It is stopped, and the last copy is
+   offered.
 3. Once the target has confirmed that, this host begins a new *generation* of the data. That makes
    the target switch to its copy, and outdates the data here, which stays on disk.
 
@@ -30,10 +31,10 @@ from supervisor.fleet.core.data_reports import (
     Generation,
     choose_next_number,
 )
-from supervisor.fleet.data.pause import ClientPause
+from supervisor.fleet.data.client_pause import ClientPause
 from supervisor.fleet.data.records import DataRecords
 from supervisor.fleet.data.ring_view import Target
-from supervisor.fleet.data.worker import run_task
+from supervisor.fleet.data.worker_tasks import run_task
 from supervisor.gossip.keys.identity import seal_for
 from supervisor.model.backups.tasks import ServeCopies, TakeCopy, TakenCopy
 

@@ -3,7 +3,7 @@
 The keeper follows every service of the fleet's declaration, also those of other hosts, and those
 whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
 follows the services that no file declares. service_data.py handles each of them, and
-undeclared.py the remaining services.
+undeclared_guard.py the remaining services.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from supervisor.fleet.core.document import pack, read_document
 from supervisor.fleet.data.records import DataRecords
 from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.service_data import ServiceData
-from supervisor.fleet.data.undeclared import UndeclaredData
+from supervisor.fleet.data.undeclared_guard import UndeclaredData
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.replacements import undo_data_renames
+from supervisor.fleet.service_replacements import undo_data_renames
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.data.guard import DataGuard, DataObstacle, DataSummary

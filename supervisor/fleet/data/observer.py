@@ -1,4 +1,4 @@
-"""Observe one service's data on this host, for the rules in core/data_states.py."""
+"""Observe one service's data on this host, for the rules in core/data_start_rules.py."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
-from supervisor.fleet.core.data_states import (
+from supervisor.fleet.core.data_start_rules import (
     DATA_SERVERS,
     HOST_BOUND_PACKAGES,
     Leader,

@@ -2,7 +2,7 @@
 
 A restart closes the connections of a group's leader or only member, which would fail a running job
 or task. The clients' main processes keep serving, because their requests are short and a stop would
-cost more of them. pause.py has the requests and replies.
+cost more of them. client_pause.py has the requests and replies.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from functools import partial
 from typing import Final
 
 from supervisor.api.host import Host
-from supervisor.fleet.data.pause import RETURN_S, ClientPause
-from supervisor.fleet.data.worker import Activity
+from supervisor.fleet.data.client_pause import RETURN_S, ClientPause
+from supervisor.fleet.data.worker_tasks import Activity
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.service.instance import Service
 

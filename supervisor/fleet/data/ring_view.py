@@ -16,14 +16,14 @@ from msgspec import Struct
 
 from supervisor.api.host import Host
 from supervisor.fleet import role_key
-from supervisor.fleet.core import backup_rules, reports
+from supervisor.fleet.core import backup_rules, host_reports
 from supervisor.fleet.core.data_reports import (
     FIRST_GENERATION,
     CopyRequest,
     DataReport,
     Generation,
 )
-from supervisor.fleet.core.data_states import Holder
+from supervisor.fleet.core.data_start_rules import Holder
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.fleet.data.records import DataRecords
 from supervisor.gossip.messages import MemberHealth
@@ -194,7 +194,7 @@ class RingView:
         """Return whether a host is meant to run the service. Without a file, every host is."""
         if self.declared is None:
             return "." in self.name
-        report = reports.read_report(self.host.records, bytes.fromhex(member_id))
+        report = host_reports.read_report(self.host.records, bytes.fromhex(member_id))
         roles = self.declaration.list_roles(member_id, report.claimed_roles if report else ())
         return not set(roles).isdisjoint(self.declared.roles)
 

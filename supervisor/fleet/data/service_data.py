@@ -1,6 +1,6 @@
 """Give one service of this host its data, and keep it from running with any other.
 
-core/data_states.py returns a *verdict*, and this module carries it out:
+core/data_start_rules.py returns a *verdict*, and this module carries it out:
 
 - Data is *staged* beside the data directory, from a backup or from another host.
 - The service's clients are paused. The data then becomes the latest *generation*, which is one
@@ -35,26 +35,26 @@ from supervisor.fleet.core.data_reports import (
     Generation,
     choose_next_number,
 )
-from supervisor.fleet.core.data_states import (
+from supervisor.fleet.core.data_start_rules import (
     Situation,
     Verdict,
     decide,
     is_emptied,
     is_sole_survivor,
 )
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.data import checkpoints, observer
-from supervisor.fleet.data.backups import ServiceBackups, read_location
+from supervisor.fleet.data.backup_scheduler import ServiceBackups, read_location
+from supervisor.fleet.data.client_pause import ClientPause, PausedClient
 from supervisor.fleet.data.directory_mark import read_mark, write_mark
 from supervisor.fleet.data.handover import Handover
-from supervisor.fleet.data.migrations import Migrator
-from supervisor.fleet.data.obstacles import describe_obstacle, describe_restore
-from supervisor.fleet.data.passing_files import PassingFiles
-from supervisor.fleet.data.pause import ClientPause, PausedClient
+from supervisor.fleet.data.migrations_after_restore import Migrator
+from supervisor.fleet.data.obstacle_texts import describe_obstacle, describe_restore
 from supervisor.fleet.data.planned_restart import PlannedRestart
 from supervisor.fleet.data.ring_view import RingView, Target
 from supervisor.fleet.data.standby_log import StandbyLog
-from supervisor.fleet.data.worker import Activity, run_task
+from supervisor.fleet.data.temporary_files import PassingFiles
+from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.spec.spec import Topology

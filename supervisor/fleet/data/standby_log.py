@@ -17,9 +17,9 @@ from steadlib.files import write_atomic
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.fleet.core.data_reports import FIRST_GENERATION
-from supervisor.fleet.data.backups import read_location
+from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.ring_view import RingView
-from supervisor.fleet.data.worker import Activity, run_task
+from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.log_requests import OFFER_FILE, REQUEST_FILE
 from supervisor.model.backups.tasks import FetchLog, ServerLogin
 from supervisor.model.spec.spec import Topology

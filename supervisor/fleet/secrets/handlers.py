@@ -30,9 +30,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet import role_key
 from supervisor.fleet.core.document import read_document
-from supervisor.fleet.secrets.consents import Consent
 from supervisor.fleet.secrets.facts import list_excluded, list_obsolete
-from supervisor.fleet.secrets.follower import ReaderFollower
 from supervisor.fleet.secrets.messages import (
     AwaitReaders,
     CompareFleetSecrets,
@@ -42,6 +40,8 @@ from supervisor.fleet.secrets.messages import (
     StoreFleetSecret,
     hash_value,
 )
+from supervisor.fleet.secrets.reader_consents import Consent
+from supervisor.fleet.secrets.reader_follower import ReaderFollower
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.versions import split_name

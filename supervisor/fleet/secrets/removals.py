@@ -19,13 +19,13 @@ from supervisor.api.commands.configuration import config_secret
 from supervisor.api.host import Host
 from supervisor.certificates.core.documents import find_staged_version
 from supervisor.fleet.converger import Converger
-from supervisor.fleet.core import reports
+from supervisor.fleet.core import host_reports
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Document
-from supervisor.fleet.core.state import FleetHost
+from supervisor.fleet.core.status_types import FleetHost
 from supervisor.fleet.secrets import facts, rules
 from supervisor.fleet.secrets.rules import Departure, GroupReaders
-from supervisor.fleet.secrets.turns import Turns
+from supervisor.fleet.secrets.write_turns import Turns
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.model.secrets.versions import KEPT_VALUES, split_name
@@ -132,7 +132,7 @@ class Removals:
         return True
 
     def _list_hosts(self, document: Document) -> dict[str, FleetHost]:
-        hosts = reports.iter_hosts(self._host.records, self._host.ring.members, document)
+        hosts = host_reports.iter_hosts(self._host.records, self._host.ring.members, document)
         return {host.member_id: host for host in hosts}
 
 

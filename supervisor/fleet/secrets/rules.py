@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from supervisor.fleet.core.backup_rules import get_reading_service
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SIGNING_SECRET_NAME, URL_SECRET_NAME

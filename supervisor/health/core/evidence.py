@@ -8,10 +8,10 @@ from enum import Enum, auto
 from msgspec import Struct
 
 from supervisor.base.control.progress import TrafficSummary
+from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.outcome import Finding
-from supervisor.fleet.core.state import FleetHost
+from supervisor.fleet.core.status_types import FleetHost
 from supervisor.model.groups.census import Census
 from supervisor.model.symptom import Symptom
 

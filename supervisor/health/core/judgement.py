@@ -3,7 +3,7 @@
 1. requirements.py derives from the declaration what must be true.
 2. observer.py lists what the evidence says against that.
 3. proofs.py looks for the evidence for each remaining requirement.
-4. causes.py says which observation explains which, and problems.py sums them up for people.
+4. causes.py says which observation explains which, and problem_summaries.py sums them up.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.fleet.core.state import Problem, RequirementRow, RequirementState
+from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
 from supervisor.health.core.causes import Causes
 from supervisor.health.core.evidence import Evidence
 from supervisor.health.core.observations import DOUBTS, Observation
 from supervisor.health.core.observer import list_observations
-from supervisor.health.core.problems import list_problems
+from supervisor.health.core.problem_summaries import list_problems
 from supervisor.health.core.proofs import Proof, Prover
 from supervisor.health.core.requirements import (
     Need,

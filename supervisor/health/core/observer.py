@@ -13,10 +13,10 @@ from typing import Final, assert_never
 from msgspec.structs import replace
 
 from steadlib.listing import summarize_names
-from supervisor.fleet.core import outcome
+from supervisor.fleet.core import apply_outcome
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.depot_access import find_declared_depot_host
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.health.core.evidence import Evidence, SecretState
 from supervisor.health.core.observations import (
     OUTAGES,
@@ -25,8 +25,8 @@ from supervisor.health.core.observations import (
     ProblemKind,
 )
 from supervisor.health.core.requirements import Need
+from supervisor.health.symptoms.core.crash_and_error_rules import OUTAGE_TOPICS, PORT_TOPIC
 from supervisor.health.symptoms.core.incidents import build_member_symptom, is_broken
-from supervisor.health.symptoms.core.service_problems import OUTAGE_TOPICS, PORT_TOPIC
 from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.model.verdict import Level, ServiceVerdict, judge_member
 
@@ -93,14 +93,16 @@ class Observer:
         for key, declared in self._declaration.hosts.items():
             if declared.member_id not in self._hosts:
                 next_step = "start the host or correct its name in [hosts], and run stead apply"
-                if member := outcome.suggest_member(key, self._declaration, self._evidence.hosts):
+                if member := apply_outcome.suggest_member(
+                    key, self._declaration, self._evidence.hosts
+                ):
                     next_step = f"if you mean {member}, correct [hosts] and run stead apply"
                 yield Observation(
                     kind=ProblemKind.HOST_ABSENT, need=Need.HOST, host=key, next_step=next_step
                 )
 
     def _observe_loss(self, host: FleetHost) -> Observation:
-        command = outcome.format_removal_command(self._declaration, host)
+        command = apply_outcome.format_removal_command(self._declaration, host)
         next_step = f"start the host; if it is permanently lost: {command}"
         if any(item.member_id == host.member_id for item in self._declaration.hosts.values()):
             next_step = (
@@ -268,7 +270,7 @@ class Observer:
         """Yield the findings in what the reachable hosts report about the declaration."""
         for host in self._hosts.values():
             if host.is_reachable:
-                for finding in outcome.examine_host(self._declaration, host):
+                for finding in apply_outcome.examine_host(self._declaration, host):
                     yield self._observe_report(host, finding)
 
     def _observe_report(self, host: FleetHost, finding: Finding) -> Observation:

@@ -11,10 +11,10 @@ from typing import Final, assert_never
 from msgspec.structs import replace
 
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.health.core.evidence import Evidence, SecretState
 from supervisor.health.core.observations import Observation, ProblemKind
-from supervisor.health.core.problems import UPGRADE_ADVICE
+from supervisor.health.core.problem_summaries import UPGRADE_ADVICE
 from supervisor.health.core.requirements import Need, Requirement
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import ServiceSpec

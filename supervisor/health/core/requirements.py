@@ -15,8 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from supervisor.fleet.core.declaration import Declaration, DeclaredService
-from supervisor.fleet.core.releases import is_bundled
-from supervisor.fleet.core.state import FleetHost
+from supervisor.fleet.core.release_choice import is_bundled
+from supervisor.fleet.core.status_types import FleetHost
 from supervisor.model.groups.census import Census
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.spec.spec import DEFAULT_CHANNEL, ServiceSpec, Topology

@@ -16,7 +16,7 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.gossip.membership.members import RingMember
-from supervisor.health.symptoms.core.service_problems import PORT_TOPIC
+from supervisor.health.symptoms.core.crash_and_error_rules import PORT_TOPIC
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.service import site_probe

@@ -22,18 +22,18 @@ from supervisor.cluster.rollout.core.status import (
 )
 from supervisor.cluster.rollout.observed import ObservedRollouts
 from supervisor.gossip.messages import MemberHealth
-from supervisor.health.symptoms.core import findings, host_problems
+from supervisor.health.symptoms.core import disk_memory_clock_rules, symptom_encoding
+from supervisor.health.symptoms.core.crash_and_error_rules import (
+    RELEASE_TOPIC,
+    RESPONSES_TOPIC,
+    TRAFFIC_TOPIC,
+)
 from supervisor.health.symptoms.core.incidents import (
     build_halted_rollout_symptom,
     build_host_symptom,
     build_lost_host_symptom,
     detect_symptoms,
     find_groups_of_lost_hosts,
-)
-from supervisor.health.symptoms.core.service_problems import (
-    RELEASE_TOPIC,
-    RESPONSES_TOPIC,
-    TRAFFIC_TOPIC,
 )
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact
@@ -89,9 +89,9 @@ def iter_halted_rollout_symptoms(
 def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:
     """Yield the failures that reachable hosts have published, starting with resource problems."""
     for member in host.ring.members:
-        record = read_host_fact(host.records, member.id, host_problems.FACT_NAME)
+        record = read_host_fact(host.records, member.id, disk_memory_clock_rules.FACT_NAME)
         if record is not None and record.body is not None and member.health <= MemberHealth.SUSPECT:
-            problems = host_problems.decode_problems(record.body).items()
+            problems = disk_memory_clock_rules.decode_problems(record.body).items()
             yield from (
                 build_host_symptom(kind, group, member.announcement.name, clamp_start_time(failure))
                 for (kind, group), failure in problems
@@ -102,13 +102,13 @@ def iter_host_symptoms(host: HostPort) -> Iterator[Symptom]:
 def read_published_symptoms(host: HostPort) -> Iterator[Symptom]:
     """Yield each symptom in the hosts' `findings` records once, even if several report it."""
     symptoms: dict[str, Symptom] = {}
-    for author in sorted(host.records.find_members_with_fact(findings.FACT_NAME)):
+    for author in sorted(host.records.find_members_with_fact(symptom_encoding.FACT_NAME)):
         member = host.ring.members.get(author)
-        record = read_host_fact(host.records, author, findings.FACT_NAME)
+        record = read_host_fact(host.records, author, symptom_encoding.FACT_NAME)
         if member is None or member.health > MemberHealth.SUSPECT:
             continue
         if record is not None and record.body is not None:
-            for symptom in findings.decode_symptoms(record.body, member.announcement.name):
+            for symptom in symptom_encoding.decode_symptoms(record.body, member.announcement.name):
                 symptoms[symptom.key] = symptom
     return (
         replace(symptom, failure=clamp_start_time(symptom.failure)) for symptom in symptoms.values()

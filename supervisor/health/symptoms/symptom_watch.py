@@ -17,9 +17,9 @@ from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.base.part import HostPart
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
-from supervisor.health.symptoms.core import findings
+from supervisor.health.symptoms.core import symptom_encoding
 from supervisor.health.symptoms.core.incidents import UNHEALTHY_DELAY_S
-from supervisor.health.symptoms.service_watch import ServiceWatch
+from supervisor.health.symptoms.crash_and_error_watch import ServiceWatch
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.storage.announced_services import read_announced_services
 from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
@@ -54,7 +54,11 @@ class SymptomWatch(HostPart):
         if not self._symptoms:
             return {}
         hostname = self._host.sys.hostname
-        return {findings.FACT_NAME: findings.encode_symptoms(self._symptoms.values(), hostname)}
+        return {
+            symptom_encoding.FACT_NAME: symptom_encoding.encode_symptoms(
+                self._symptoms.values(), hostname
+            )
+        }
 
     async def run(self) -> None:
         await self._host.sync.wait_for_initial_sync(SYNC_TIMEOUT_S)

@@ -1,7 +1,7 @@
 """Hold a start back until the services that it replaces have stopped.
 
 The wait comes after everything that can be slow or fail, including the release hook, because the
-replaced services keep serving until it begins (see fleet/replacements.py).
+replaced services keep serving until it begins (see fleet/service_replacements.py).
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from supervisor.certificates.core import documents
 from supervisor.certificates.core.order_messages import OrderEvent, OrderFailure
 from supervisor.fleet import publisher
 from supervisor.fleet.core.document import FORMAT, UNVERSIONED_FORMAT, read_document
-from supervisor.fleet.secrets import authority
+from supervisor.fleet.secrets import certificate_authority
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from supervisor.ring.lock.prover import building_on
@@ -185,7 +185,7 @@ def test_staged_values_that_are_never_used_are_deleted(site, monkeypatch):
     apply(fleet, write_file(OLD), "--yes")
     assert len(site.list_staged()) == 2
 
-    monkeypatch.setattr(authority, "UNDECLARED_KEPT_S", 30)
+    monkeypatch.setattr(certificate_authority, "UNDECLARED_KEPT_S", 30)
     fleet.until("they are deleted", lambda: not site.list_staged(), within_s=120)
     site.assert_unchanged()
     site.assert_settled(write_file(OLD))

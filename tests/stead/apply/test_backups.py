@@ -26,7 +26,7 @@ from steadlib.errors import (
 )
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.data.backups import read_location
+from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
 from tests.support.fleet_planning import build_file
 from tests.support.sim.fleet import data_worker, fleet_files

@@ -7,7 +7,7 @@ import pytest
 
 from hart.keys.format import generate_signing_pair
 from supervisor.cluster.rollout.driver import AFTERMATH_S
-from supervisor.fleet.core.state import Checkout
+from supervisor.fleet.core.status_types import Checkout
 from supervisor.fleet.messages import PublishFleet
 from supervisor.service.balancers.registrar import BALANCER_POLL_S
 from tests.support.sim.fleet.commands import run

@@ -8,7 +8,7 @@ from stead.apply.commits import find_clone
 from stead.clones import run_git
 from steadlib.errors import FormatError
 from steadlib.messages import from_plain, to_plain
-from supervisor.fleet.core.state import Checkout, FleetRevision
+from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, fleet
 

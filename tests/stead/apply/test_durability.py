@@ -16,7 +16,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Build
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.core.status_types import HostSystem
 from tests.support.fleet_planning import build_ring_state, complete_or_refuse
 
 GROUP, TARGET = "queue.default", "x86_64-linux"

@@ -13,7 +13,7 @@ from stead.plan.declaring import declare_as_written
 from stead.plan.placement import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
-from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.group_comparison import Standing
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.errors import raises_error

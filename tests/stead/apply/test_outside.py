@@ -16,7 +16,7 @@ from stead.hosts import visitor
 from supervisor.certificates.pem import new_key
 from supervisor.fleet.core.entrances import Entrances, PublicHost, PublicPort, PublicSite
 from supervisor.fleet.messages import FleetStatus
-from supervisor.health.listeners import list_addresses
+from supervisor.health.port_checks import list_addresses
 from supervisor.model.addresses import InterfaceAddress, Network
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ports import free_port

@@ -147,7 +147,9 @@ def test_the_clients_return_if_the_restore_is_interrupted(fleet, client):
 
 def test_a_client_whose_host_does_not_respond_fails_the_restore(fleet, client, monkeypatch):
     """A host with an older version of Stead ignores the request."""
-    monkeypatch.setattr("supervisor.fleet.data.pause.PausedClient._read_requests", lambda *_: {})
+    monkeypatch.setattr(
+        "supervisor.fleet.data.client_pause.PausedClient._read_requests", lambda *_: {}
+    )
     server = fleet.hosts[1].process("db")
 
     restore(fleet, code=UnavailableError.exit_code)
@@ -198,7 +200,9 @@ def test_a_job_that_hangs_delays_the_restart_of_its_server(fleet, client):
 
 
 def test_a_host_that_ignores_the_pause_does_not_prevent_a_restart(fleet, client, monkeypatch):
-    monkeypatch.setattr("supervisor.fleet.data.pause.PausedClient._read_requests", lambda *_: {})
+    monkeypatch.setattr(
+        "supervisor.fleet.data.client_pause.PausedClient._read_requests", lambda *_: {}
+    )
     reconfigure_server(fleet)
 
 

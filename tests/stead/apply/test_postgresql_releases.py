@@ -21,7 +21,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from supervisor.fleet.core.declaration import Build
 from supervisor.fleet.core.needs import PackageNeeds
-from supervisor.fleet.core.state import HostSystem
+from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.planning_messages import GroupFacts, ReadCollation
 from tests.support.fleet_planning import build_ring_state, complete_or_refuse
 

@@ -8,7 +8,7 @@ import pytest
 from hart.toml import dumps
 from steadlib.errors import FormatError
 from supervisor.fleet.core.declaration import DeclaredReboots
-from supervisor.fleet.core.reboots import find_window_start
+from supervisor.fleet.core.reboot_rules import find_window_start
 from tests.support.fleet_planning import build_file
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.fleet_files import add_host, apply

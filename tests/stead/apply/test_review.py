@@ -15,7 +15,7 @@ from stead.plan.declaring import declare_as_written
 from stead.plan.placement import HostSetup
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError, LimitError, PlanError, SteadError
-from supervisor.fleet.core.comparison import is_same_config
+from supervisor.fleet.core.group_comparison import is_same_config
 from supervisor.fleet.core.needs import PackageNeeds
 from tests.support.errors import raises_error
 from tests.support.fleet_planning import build_file, build_ring_state, complete_or_refuse

@@ -11,10 +11,10 @@ from stead.apply.target import Target
 from stead.plan.placement import HostSetup
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.fleet_view import read_view
-from supervisor.health import listeners, status
-from supervisor.health.checker import Checker
+from supervisor.health import fleet_status, port_checks
+from supervisor.health.check_scheduler import Checker
 from supervisor.health.core.evidence import CheckReport
-from supervisor.health.listeners import Listeners
+from supervisor.health.port_checks import Listeners
 from tests.support.sim.fleet import failures
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
@@ -192,10 +192,10 @@ def test_a_service_that_keeps_crashing_is_no_success_between_its_crashes(fleet):
 
 def test_a_main_port_that_nothing_has_opened_fails_its_clients(fleet):
     fleet.closed_ports.add(("h2", 5432))
-    with patch.object(listeners, "read_listeners", lambda: Listeners(tcp={8080: ["::"]})):
+    with patch.object(port_checks, "read_listeners", lambda: Listeners(tcp={8080: ["::"]})):
         assert list_unmet(fleet, 12) == [("bind", "web.default", "db.default", "h1")]
     only_udp = Listeners(tcp={8080: ["::"]}, udp=frozenset([5432]))
-    with patch.object(listeners, "read_listeners", lambda: only_udp):
+    with patch.object(port_checks, "read_listeners", lambda: only_udp):
         apply(fleet, FILE)
 
 
@@ -268,11 +268,11 @@ def respond_like_the_last_release(fleet, monkeypatch):
     """That release has no requirements, and does not wait for a route that is on its way."""
 
     async def check_status(host, *_):
-        reply = await status.build_status(read_view(host), await collect(read_view(host)))
+        reply = await fleet_status.build_status(read_view(host), await collect(read_view(host)))
         return replace(reply, requirements=[], entrances=Entrances())
 
     collect = fleet.hosts[0].internals.parts[Checker].collect
-    monkeypatch.setattr(status, "check_status", check_status)
+    monkeypatch.setattr(fleet_status, "check_status", check_status)
 
 
 @pytest.mark.parametrize("is_settled", [True, False])
@@ -320,7 +320,7 @@ def test_port_80_is_required_although_no_authority_connects_to_it(fleet):
 
 
 def test_the_hosts_report_their_other_addresses(fleet):
-    with patch.object(listeners, "read_listeners", lambda: Listeners(addresses=("2001:db8::1",))):
+    with patch.object(port_checks, "read_listeners", lambda: Listeners(addresses=("2001:db8::1",))):
         assert read_entrances(fleet)["hosts"]["h2"]["other_addresses"] == ("2001:db8::1",)
 
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from supervisor.base import clock
-from supervisor.health import listeners, site_checks
+from supervisor.health import port_checks, site_checks
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.fleet_planning import imply_nothing
 from tests.support.sim.fleet.commands import run
@@ -354,7 +354,7 @@ def test_an_update_with_errors_but_too_few_requests_for_a_verdict_is_no_success(
 )
 def test_a_site_must_listen_where_the_proxies_connect(fleet, address, code, is_mentioned):
     with patch.object(
-        listeners, "read_listeners", lambda: listeners.Listeners(tcp={8080: [address]})
+        port_checks, "read_listeners", lambda: port_checks.Listeners(tcp={8080: [address]})
     ):
         result = apply(fleet, build_file(), "--yes", code=code)
     assert (f"{address}:8080" in result.stderr) == is_mentioned

@@ -6,8 +6,8 @@ import pytest
 
 from stead.files.completed_fleet import CompletedFleet
 from stead.plan.configuration import build_drafts, describe_unowned_keys
-from supervisor.fleet.core.comparison import Standing
 from supervisor.fleet.core.declaration import ConfigScope, Declaration, parse_spec
+from supervisor.fleet.core.group_comparison import Standing
 from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.explanations import assert_mentions
 from tests.support.fleet_planning import GROUP, build_file, build_ring_state

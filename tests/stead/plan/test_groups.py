@@ -6,10 +6,10 @@ from msgspec.structs import replace
 from stead.plan.declaring import declare_as_written
 from stead.plan.groups import plan_groups
 from stead.plan.placement import HostSetup
-from supervisor.fleet.core.comparison import Standing
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.fleet.core.selection import GroupEdit, OpenChange
+from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.group_selection import GroupEdit, OpenChange
 from supervisor.fleet.messages import GroupRequest
 from supervisor.fleet.planning_messages import GroupFacts, GroupVerdict
 from supervisor.model.groups.config import hash_text

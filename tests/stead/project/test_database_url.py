@@ -8,7 +8,7 @@ from stead.project.steps import backing_services, settings
 from stead.project.steps.backing_services import format_database_url
 from stead.project.steps.restore_settings import rewrite_url_copies
 from steadlib.errors import ErrorCode, SteadError
-from supervisor.backups.backup_settings import GroupSettings
+from supervisor.backups.backup_manifest import GroupSettings
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from supervisor.backups.log_archive import locks
+from supervisor.backups.log_archive import cleanup_locks
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import choose_recovery
 from supervisor.base import clock
@@ -51,7 +51,7 @@ class NamedHost(Host):
 
 @pytest.fixture
 def database(monkeypatch):
-    monkeypatch.setattr(locks, "TAKEOVER_S", TAKEOVER_S)
+    monkeypatch.setattr(cleanup_locks, "TAKEOVER_S", TAKEOVER_S)
     with create_work_dir() as directory, Server(directory, "fsync=off") as server:
         server.query("CREATE TABLE orders (number int)")
         yield server
@@ -177,7 +177,7 @@ def test_a_leader_that_loses_its_lease_ends_its_cleanup_and_its_lock(database, s
     spool.write_chain(msgspec.structs.replace(spool.read_chain(), base=None))
 
     def is_cleaning_up():
-        return any(lock.exclusive for lock in locks.read_locks(host.repository.restic))
+        return any(lock.exclusive for lock in cleanup_locks.read_locks(host.repository.restic))
 
     with lead(host) as hangs:
         until("a lock outlasts any save", lambda: has_lasting_lock(host), within_s=120)

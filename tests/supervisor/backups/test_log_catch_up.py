@@ -7,7 +7,10 @@ from functools import partial
 
 import pytest
 
-from supervisor.backups.log_archive.catch_up import fetch_missing_log, read_replayed_position
+from supervisor.backups.log_archive.standby_catch_up import (
+    fetch_missing_log,
+    read_replayed_position,
+)
 from supervisor.backups.log_catalog import choose_expired, choose_recovery, list_ranges
 from supervisor.backups.programs import DiskGuard
 from supervisor.backups.worker.standby_log import respond

@@ -11,7 +11,7 @@ from supervisor.fleet.core.change_building import (
     find_removals,
 )
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.fleet.core.ordering import Direction
+from supervisor.fleet.core.rollout_order import Direction
 from supervisor.model.groups.config import ConfigId
 from tests.support.sim.fleet.declarations import declare_service
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from supervisor.fleet.core.comparison import GroupRecord
 from supervisor.fleet.core.declaration import ConfigScope
 from supervisor.fleet.core.declared_keys import has_table, list_declared_keys
+from supervisor.fleet.core.group_comparison import GroupRecord
 from supervisor.model.groups.config import ConfigDocument
 
 TABLE, NO_TABLE = ConfigScope(has_table=True), ConfigScope()

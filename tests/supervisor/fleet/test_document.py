@@ -17,6 +17,7 @@ from supervisor.fleet.core.declaration import (
     DeclaredHost,
     DeclaredService,
 )
+from supervisor.fleet.core.declaration_validation import validate
 from supervisor.fleet.core.document import (
     NO_DOCUMENT,
     Content,
@@ -24,13 +25,12 @@ from supervisor.fleet.core.document import (
     FormerGroup,
     revise,
 )
-from supervisor.fleet.core.first_format import (
+from supervisor.fleet.core.document_format_1 import (
     FirstContent,
     SpecChange,
     has_same_first_fields,
 )
-from supervisor.fleet.core.state import FleetRevision
-from supervisor.fleet.core.validation import validate
+from supervisor.fleet.core.status_types import FleetRevision
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.lock.scopes import FLEET_KEY
 from tests.support.explanations import raises_explained

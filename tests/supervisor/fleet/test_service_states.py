@@ -12,7 +12,7 @@ from supervisor.fleet.core.service_states import (
     State,
     classify,
 )
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.status_types import Convergence
 
 MANAGED = Observation(is_loaded=True, was_managed=True, is_untouched=True, has_expected_spec=True)
 ASSIGNED, REMOVED = replace(MANAGED, is_assigned=True), replace(MANAGED, is_removed=True)

@@ -5,6 +5,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import (
     Declaration,
@@ -13,8 +14,7 @@ from supervisor.fleet.core.declaration import (
     DeclaredSite,
     Protection,
 )
-from supervisor.fleet.core.outcome import Finding, Kind
-from supervisor.fleet.core.state import Convergence, FleetHost, FleetService, GroupStatus
+from supervisor.fleet.core.status_types import Convergence, FleetHost, FleetService, GroupStatus
 from supervisor.health.core.evidence import (
     CheckReport,
     DepotState,
@@ -22,10 +22,10 @@ from supervisor.health.core.evidence import (
     MissingLeader,
     SecretState,
 )
-from supervisor.health.core.group_status import build_table
 from supervisor.health.core.judgement import judge
-from supervisor.health.core.problems import is_unmet, needs_attention
+from supervisor.health.core.problem_summaries import is_unmet, needs_attention
 from supervisor.health.core.requirements import Need, derive_requirements
+from supervisor.health.core.status_table import build_table
 from supervisor.health.symptoms.core.incidents import build_host_symptom
 from supervisor.model.groups.census import Census, ServiceFailure
 from supervisor.model.symptom import IncidentKind

@@ -24,10 +24,11 @@ SOURCES = (
     "supervisor/ring/lock/core/authority.py",
     "supervisor/ring/lock/core/proofs.py",
     # The choice of a backup
-    "supervisor/backups/*_catalog.py",
+    "supervisor/backups/snapshots.py",
+    "supervisor/backups/log_catalog.py",
     "supervisor/backups/newest_backup.py",
     "stead/project/backups/lineage.py",
-    "supervisor/backups/choice.py",
+    "supervisor/backups/restore_choice.py",
 )
 
 TESTS = (
@@ -51,7 +52,7 @@ TESTS = (
     "tests/stead/project/backups",
     *(
         f"tests/supervisor/backups/test_{name}.py"
-        for name in ("backup_catalog", "log_catalog", "choice")
+        for name in ("snapshots", "log_catalog", "restore_choice")
     ),
 )
 

@@ -17,9 +17,9 @@ from pathlib import Path
 from steadlib.linux.account import Account, get_current_account
 from supervisor.backups.data_directory import chown_tree
 from supervisor.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
-from supervisor.backups.log_archive import server
+from supervisor.backups.log_archive import server_access
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.archiver import Archiver, Pace
-from supervisor.backups.log_archive.host import ArchiveHost
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_rules import ServerAddress
@@ -148,12 +148,14 @@ class Host(ArchiveHost):
         return self.database.generation
 
     def connect(self, address):
-        return server.connect(
-            create_runner(self.root, get_current_account()), address, server.derive_password(KEY)
+        return server_access.connect(
+            create_runner(self.root, get_current_account()),
+            address,
+            server_access.derive_password(KEY),
         )
 
     def prepare_server(self, address):
-        server.prepare(self.database.owner, address.port, server.derive_password(KEY))
+        server_access.prepare(self.database.owner, address.port, server_access.derive_password(KEY))
 
     def read_log(self):
         """Save the spooled WAL to the repository, and return the repository's entries."""

@@ -20,8 +20,8 @@ from stead.project.backups.backup_copy import Contents, CopyAction
 from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
 from stead.project.backups.lineage import LastDeployment, RestoreAction
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
-from supervisor.backups import choice
-from supervisor.backups.backup_catalog import Snapshot, choose_expired, find_last_passed
+from supervisor.backups import restore_choice
+from supervisor.backups.snapshots import Snapshot, choose_expired, find_last_passed
 from supervisor.features.projects.record import (
     Deployment,
     Member,
@@ -350,12 +350,12 @@ class RecoveryModel:
         best = chosen = self.choose(sources, goal, target)
         intact = sources
         while repositories[chosen.source.name].damage:
-            intact = choice.exclude(intact, chosen, is_log=False)
+            intact = restore_choice.exclude(intact, chosen, is_log=False)
             try:
-                chosen = choice.choose(intact, goal)
+                chosen = restore_choice.choose(intact, goal)
             except ConflictError as error:
                 raise ServiceError(best.backup.id, "cannot be restored") from error
-            if choice.measure_loss(best, chosen) > choice.FALLBACK_LOSS_MAX_S:
+            if restore_choice.measure_loss(best, chosen) > restore_choice.FALLBACK_LOSS_MAX_S:
                 raise ServiceError(best.backup.id, "cannot be restored")
         current_ring = [name for name in record.hosts if self.hosts[name].is_on]
         if target.name not in record.hosts and target.record.hosts and current_ring:
@@ -386,9 +386,9 @@ class RecoveryModel:
 
     def read_sources(
         self, repositories: dict[str, Repository], _: Record, target: Host
-    ) -> list[choice.Source]:
+    ) -> list[restore_choice.Source]:
         return [
-            choice.Source(
+            restore_choice.Source(
                 name=name,
                 snapshots=repository.snapshots,
                 needs_transfer=name in HOSTS and name != target.name,
@@ -399,16 +399,20 @@ class RecoveryModel:
         ]
 
     def describe_goal(
-        self, step: Step, record: Record, sources: list[choice.Source], unreachable: list[str]
-    ) -> choice.Goal:
+        self,
+        step: Step,
+        record: Record,
+        sources: list[restore_choice.Source],
+        unreachable: list[str],
+    ) -> restore_choice.Goal:
         holder = self.hosts.get(record.data_host)
         state = holder.state if holder is not None and holder.is_on else None
         has_copy_host = bool(record.copy_host) and self.hosts[record.copy_host].is_on
         is_from_copy = has_copy_host or (step.from_copy and not self.remote)
-        oldest = choice.list_snapshots(sources)[:1] if step.names_backup else []
+        oldest = restore_choice.list_snapshots(sources)[:1] if step.names_backup else []
         at = None if step.steps_back is None else self.now - step.steps_back * self.step_s
         first = record.restore if record.generation >= self.last.generation else None
-        return choice.Goal(
+        return restore_choice.Goal(
             service="shop",
             known=lineage.describe_lineage(
                 record, state, self.last, unreachable, is_from_copy=is_from_copy
@@ -422,13 +426,17 @@ class RecoveryModel:
         )
 
     def should_resume(
-        self, record: Record, target: Host, sources: list[choice.Source], goal: choice.Goal
+        self,
+        record: Record,
+        target: Host,
+        sources: list[restore_choice.Source],
+        goal: restore_choice.Goal,
     ) -> bool:
         if not record.unfinished_restore:
             return False
         backup_id = goal.backup_id
         if any(source.is_named for source in sources) and not backup_id and goal.at is None:
-            backup_id = choice.choose(sources, goal).backup.id
+            backup_id = restore_choice.choose(sources, goal).backup.id
         action = lineage.choose_restore_action(
             record,
             self.last,
@@ -443,9 +451,9 @@ class RecoveryModel:
         return action is RestoreAction.RESUME
 
     def choose(
-        self, sources: list[choice.Source], goal: choice.Goal, target: Host
-    ) -> choice.Choice:
-        chosen = choice.choose(sources, goal)
+        self, sources: list[restore_choice.Source], goal: restore_choice.Goal, target: Host
+    ) -> restore_choice.Choice:
+        chosen = restore_choice.choose(sources, goal)
         if not goal.backup_id and goal.at in (None, LATEST):
             named = [source for source in sources if source.is_named and goal.at is None]
             self.check_default(chosen, target, named or sources)
@@ -456,7 +464,7 @@ class RecoveryModel:
         return [self.laptop_epoch, *(int(item.restore.id) for item in records if item.restore)]
 
     def check_default(
-        self, chosen: choice.Choice, target: Host, sources: list[choice.Source]
+        self, chosen: restore_choice.Choice, target: Host, sources: list[restore_choice.Source]
     ) -> None:
         """Assert that no reachable source has a newer generation or backup than the chosen one."""
         snapshot = chosen.backup
@@ -492,9 +500,9 @@ class RecoveryModel:
         self,
         record: Record,
         target: Host,
-        chosen: choice.Choice,
-        goal: choice.Goal,
-        sources: list[choice.Source],
+        chosen: restore_choice.Choice,
+        goal: restore_choice.Goal,
+        sources: list[restore_choice.Source],
         unreachable: list[str],
     ) -> Record:
         """Switch the target host to the restored data, and start a new generation."""
@@ -505,7 +513,7 @@ class RecoveryModel:
         target.data, target.epoch = self.saved[snapshot.id][0], len(self.bases) + 1
         self.bases[target.epoch] = snapshot.id
         known = [record.generation, self.last.generation]
-        known += [choice.find_newest_generation(sources)]
+        known += [restore_choice.find_newest_generation(sources)]
         abandoned = dict.fromkeys([*record.abandoned, *unreachable])
         restored = replace(
             record,

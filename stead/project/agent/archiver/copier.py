@@ -22,16 +22,16 @@ from steadlib.errors import DeniedError, SteadError, StorageError, UnavailableEr
 from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
-from supervisor.backups import copy_server
-from supervisor.backups.backup_catalog import (
+from supervisor.backups import repository_server
+from supervisor.backups.programs import DiskGuard
+from supervisor.backups.repository_server import Summary
+from supervisor.backups.restic import Repository
+from supervisor.backups.snapshots import (
     Snapshot,
     choose_expired,
     choose_missing,
     is_maintenance_due,
 )
-from supervisor.backups.copy_server import Summary
-from supervisor.backups.programs import DiskGuard
-from supervisor.backups.restic import Repository
 from supervisor.base import clock
 from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.backup_state import DAY_S
@@ -60,19 +60,19 @@ class Source(Struct, frozen=True):
 
     @property
     def restic_address(self) -> str:
-        password = copy_server.derive_password(self.backup_key)
-        return f"rest:http://{copy_server.USER}:{password}@{self.authority}/"
+        password = repository_server.derive_password(self.backup_key)
+        return f"rest:http://{repository_server.USER}:{password}@{self.authority}/"
 
     def redact(self, text: str) -> str:
-        return text.replace(copy_server.derive_password(self.backup_key), "***")
+        return text.replace(repository_server.derive_password(self.backup_key), "***")
 
     def fetch_summary(self) -> Summary:
         subject = f"the data host at {self.authority}"
         url = f"http://{self.authority}"
-        headers = {"Authorization": copy_server.format_authorization(self.backup_key)}
+        headers = {"Authorization": repository_server.format_authorization(self.backup_key)}
         try:
             with closing(create_connection(url, timeout_s=REQUEST_TIMEOUT_S)) as client:
-                client.request("GET", copy_server.SUMMARY_PATH, headers=headers)
+                client.request("GET", repository_server.SUMMARY_PATH, headers=headers)
                 with client.getresponse() as response:
                     if response.status == HTTPStatus.UNAUTHORIZED:
                         raise DeniedError(subject, "has a different backup key", next="stead up")
@@ -138,7 +138,7 @@ class Copier:
             self._update(problem="", advice="")
 
     def _list_files(self) -> dict[str, int]:
-        return copy_server.list_files(Path(self.target.address, "snapshots"))
+        return repository_server.list_files(Path(self.target.address, "snapshots"))
 
     def _synchronize(self, source: Source, summary: Summary, generation: int) -> None:
         copies = self._read_copies(generation)

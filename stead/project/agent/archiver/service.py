@@ -23,10 +23,10 @@ from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir, load_record
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
-from supervisor.backups.copy_server import CopyServer
 from supervisor.backups.log_archive.archiver import Archiver as LogArchiver
 from supervisor.backups.log_rules import ServerAddress
 from supervisor.backups.programs import run_guarded
+from supervisor.backups.repository_server import CopyServer
 from supervisor.client.local_supervisor import send
 from supervisor.features.projects.copies import HEARTBEAT_FILE, PORT_TAKEN_FILE
 from supervisor.features.projects.messages import ArchiverView, GetArchiverView

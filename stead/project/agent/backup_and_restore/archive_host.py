@@ -2,7 +2,7 @@
 
 from stead.hosts.protocol import JOURNAL_FILE
 from stead.project.agent.projects import load_record
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 
 
 class ProjectArchiveHost(ArchiveHost):

@@ -20,9 +20,9 @@ from stead.hosts.operations import Pack
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import BackupStatus
-from supervisor.backups.backup_catalog import ListedBackup, describe_backup
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.databases import SERVERS
+from supervisor.backups.snapshots import ListedBackup, describe_backup
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
 

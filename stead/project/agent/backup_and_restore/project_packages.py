@@ -15,7 +15,7 @@ from stead.project.agent_protocol import operations
 from steadlib.errors import NotFoundError
 from steadlib.files import make_dirs
 from supervisor.backups import databases
-from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.backup_manifest import APPLICATION
 from supervisor.backups.kept_packages import link
 from supervisor.model.storage.project_paths import PACKAGES_DIR
 

@@ -14,7 +14,7 @@ from stead.project.agent.backup_and_restore import sources
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir
 from stead.project.agent_protocol.operations import DiscardStaged, RepositoryAccess, StageBackup
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.database_backups import sqlite
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea

@@ -28,7 +28,7 @@ from stead.project.agent_protocol.database_operations import (
 )
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import databases
-from supervisor.backups.backup_settings import GroupSettings
+from supervisor.backups.backup_manifest import GroupSettings
 from supervisor.backups.database_backups import mariadb, postgresql, redis
 from supervisor.backups.programs import DiskGuard, ProgramRunner
 from supervisor.client.local_root import ROOT

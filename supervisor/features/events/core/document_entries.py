@@ -10,7 +10,7 @@ from supervisor.cluster.rollout.core.document import Mode, Rollout, is_default_r
 from supervisor.cluster.rollout.core.progress import View
 from supervisor.cluster.rollout.core.status import assess_rollout
 from supervisor.fleet.messages import FleetRevision
-from supervisor.health.summaries.groups import shorten_release
+from supervisor.health.summaries.groups_overview import shorten_release
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind

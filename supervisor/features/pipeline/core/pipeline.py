@@ -17,7 +17,7 @@ from hart.ident import Ident
 from hart.version import ident_key
 from steadlib.listing import summarize_names
 from supervisor.features.pipeline.messages import Placement, RunningRelease
-from supervisor.health.summaries.overview import ServiceLine, get_status_level
+from supervisor.health.summaries.hosts_overview import ServiceLine, get_status_level
 from supervisor.model.groups.census import Census
 
 

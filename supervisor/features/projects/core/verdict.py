@@ -15,7 +15,7 @@ from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_services
-from supervisor.health.symptoms.core.service_problems import (
+from supervisor.health.symptoms.core.crash_and_error_rules import (
     CRASHES_TOPIC,
     PORT_TOPIC,
     RELEASE_TOPIC,

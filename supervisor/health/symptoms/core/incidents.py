@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from steadlib.limits import BACKOFF_COOLDOWN_S
 from steadlib.listing import summarize_names
 from supervisor.gossip.messages import MemberHealth
-from supervisor.health.summaries.groups import STOPPED_ROLLOUTS, UNFINISHED_ROLLOUTS
+from supervisor.health.summaries.groups_overview import STOPPED_ROLLOUTS, UNFINISHED_ROLLOUTS
 from supervisor.model.groups.census import Census, GroupMember, ServiceFailure
 from supervisor.model.groups.jobs import JobReport
 from supervisor.model.lifecycle.job_runs import INTERRUPTED

@@ -6,8 +6,8 @@ from unittest.mock import patch
 import pytest
 
 from steadlib.errors import FormatError, UnavailableError
-from supervisor.fleet.group_checks import GroupCheck
 from supervisor.fleet.group_states import GroupStates
+from supervisor.fleet.group_validation import GroupCheck
 from supervisor.model.groups.config import ConfigDocument
 from tests.support.fleet_keys.simulated_stage import simulated_stage
 from tests.support.fleet_keys.site_rows import (

@@ -4,7 +4,7 @@ import pytest
 
 from stead.cli.fleet.rollback import choose_target, list_earlier_secrets, with_hosts
 from stead.files.fleet_file import parse_fleet_file
-from supervisor.fleet.core.state import Checkout, FleetRevision
+from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from tests.support.errors import raises_error
 
 

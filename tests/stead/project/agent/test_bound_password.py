@@ -3,7 +3,7 @@ import pytest
 from stead.hosts.database.operations import BoundDatabase
 from stead.project.agent.database_access.servers import find_bound_password
 from steadlib.errors import NotFoundError
-from supervisor.backups.backup_settings import GroupSettings
+from supervisor.backups.backup_manifest import GroupSettings
 
 STORED = {"password": {"secret": "ring:db.default/key"}}
 

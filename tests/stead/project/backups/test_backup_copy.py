@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from stead.project.backups.backup_copy import read_catalog, update_catalog, update_copy
 from steadlib.errors import FormatError, ServiceError
-from supervisor.backups.backup_catalog import ListedBackup
+from supervisor.backups.snapshots import ListedBackup
 from supervisor.model.backups.backup_state import BackupState
 
 # The values are timestamps: the repository was checked when its last backup was saved.

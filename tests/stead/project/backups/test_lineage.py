@@ -16,13 +16,13 @@ from stead.project.backups.lineage import (
     find_newer_data,
     list_hosts_to_consult,
 )
-from supervisor.backups.backup_catalog import Snapshot, choose_expired
 from supervisor.backups.newest_backup import (
     LISTED_BACKUPS_MAX,
     Lineage,
     choose_backup,
     format_listing,
 )
+from supervisor.backups.snapshots import Snapshot, choose_expired
 from supervisor.features.projects.record import (
     Deployment,
     Member,

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stead.project.backups import backup_copy, lineage
-from supervisor.backups import choice
+from supervisor.backups import restore_choice
 from supervisor.model.backups.backup_state import BackupState
 from tests.support.projects.archive_model import run_archive_sequence
 from tests.support.projects.recovery_model import run_sequence
@@ -80,23 +80,25 @@ def test_point_in_time_restores_always_return_requested_data():
 
 def take_the_nearest_log(monkeypatch):
     def find_log_end(sources, generation, **_):
-        return next(iter(choice.list_logs(sources, None, generation)), None)
+        return next(iter(restore_choice.list_logs(sources, None, generation)), None)
 
-    monkeypatch.setattr(choice, "find_log_end", find_log_end)
+    monkeypatch.setattr(restore_choice, "find_log_end", find_log_end)
 
 
 def trust_a_returned_host(monkeypatch):
-    monkeypatch.setattr(choice, "is_replaced", lambda *_: False)
+    monkeypatch.setattr(restore_choice, "is_replaced", lambda *_: False)
 
 
 def ignore_gaps(monkeypatch):
-    monkeypatch.setattr(choice, "find_log_at", lambda sources, _: choice.find_log_end(sources, 0))
+    monkeypatch.setattr(
+        restore_choice, "find_log_at", lambda sources, _: restore_choice.find_log_end(sources, 0)
+    )
 
 
 def search_only_one_log(monkeypatch):
-    original = choice.find_log_at
+    original = restore_choice.find_log_at
     monkeypatch.setattr(
-        choice, "find_log_at", lambda sources, moment: original(sources[:1], moment)
+        restore_choice, "find_log_at", lambda sources, moment: original(sources[:1], moment)
     )
 
 

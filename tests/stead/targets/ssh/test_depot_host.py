@@ -3,7 +3,7 @@
 from stead.files.fleet_file import parse_fleet_file
 from stead.targets.ssh.depot_host import choose_depot_host, list_anonymous_hosts
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.fleet.core.state import FleetHost, HostSystem
+from supervisor.fleet.core.status_types import FleetHost, HostSystem
 from supervisor.fleet.messages import FleetState
 
 PLAN, IDENT = {"plan": "./api"}, {"ident": "t/api"}

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stead.plan.leaving_hosts import list_leaving_hosts
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.state import Convergence, FleetService
+from supervisor.fleet.core.status_types import Convergence, FleetService
 from supervisor.fleet.planning_messages import GroupFacts
 from supervisor.model.private_network import NETWORK_GROUP
 from tests.support.fleet_planning import GROUP, build_ring_state

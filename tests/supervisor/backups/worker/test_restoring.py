@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.backups.backup_catalog import Snapshot
-from supervisor.backups.backup_settings import StagedBackup
+from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.log_catalog import LogEntry
+from supervisor.backups.snapshots import Snapshot
 from supervisor.backups.worker.restoring import require_complete, select
 from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.tasks import Stage

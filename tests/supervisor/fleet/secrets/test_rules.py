@@ -3,7 +3,7 @@
 import pytest
 
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.fleet.core.state import Convergence, FleetHost, FleetService
+from supervisor.fleet.core.status_types import Convergence, FleetHost, FleetService
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.fleet.secrets.rules import Departure, GroupReaders, judge_departures
 

@@ -32,7 +32,7 @@ from supervisor.features.projects.project_checks import (
     check_protection,
 )
 from supervisor.features.projects.record import Record
-from supervisor.health.symptoms.core import findings
+from supervisor.health.symptoms.core import symptom_encoding
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.holder import sock_diag
 from supervisor.model.groups.census import ServiceFailure
@@ -276,9 +276,9 @@ def test_encoded_symptoms_stay_within_the_gossip_record_limit() -> None:
         )
         for n in range(200)
     ]
-    body = findings.encode_symptoms(symptoms, "h1")
+    body = symptom_encoding.encode_symptoms(symptoms, "h1")
     assert len(body) <= RING_FACT_MAX
-    assert [symptom.key for symptom in findings.decode_symptoms(body, "h1")][:8] == [
+    assert [symptom.key for symptom in symptom_encoding.decode_symptoms(body, "h1")][:8] == [
         symptom.key for symptom in symptoms[:8]
     ]
 

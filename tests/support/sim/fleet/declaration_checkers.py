@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from unittest.mock import patch
 
+from supervisor.fleet.core.apply_outcome import Kind
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import read_document
-from supervisor.fleet.core.outcome import Kind
 from supervisor.model.storage.spec_store import SpecDir
 from tests.support.sim.fleet.checkers import CONVERGENCE_POLL_S, CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import FATAL_INTERVAL_S, read_interval, read_state

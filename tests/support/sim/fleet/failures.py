@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from hart.toml import dumps
-from supervisor.health.symptoms import host_watch
-from supervisor.health.symptoms.core.host_problems import describe_low_disk
+from supervisor.health.symptoms import disk_memory_clock_watch
+from supervisor.health.symptoms.core.disk_memory_clock_rules import describe_low_disk
 from tests.support.sim.fleet import patches
 from tests.support.sim.fleet.data_worker import LOCATION, get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -50,10 +50,12 @@ def check_disk_space(paths, *, was_low):
 @contextmanager
 def healthy_fleet(directory):
     """Yield a fleet that has applied FILE, and whose hosts watch their simulated disks."""
-    parts = tuple(part for part in patches.MACHINE_PARTS if part is not host_watch.HostWatch)
+    parts = tuple(
+        part for part in patches.MACHINE_PARTS if part is not disk_memory_clock_watch.HostWatch
+    )
     with (
         patch.object(patches, "MACHINE_PARTS", parts),
-        patch.multiple(host_watch, check_disk_space=check_disk_space, check_memory=lambda **_: ""),
+        patch.multiple(disk_memory_clock_watch, check_disk_space=check_disk_space, check_memory=lambda **_: ""),
         simulated_fleet(directory) as fleet,
     ):
         fleet.publish("t/web/1", HEALTH_CHECK)

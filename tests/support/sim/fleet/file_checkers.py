@@ -13,8 +13,8 @@ from dataclasses import replace
 from hart.keys.format import parse_key
 from hart.toml import dumps
 from steadlib.errors import NotFoundError
-from supervisor.fleet.core.comparison import read_table
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.group_comparison import read_table
 from supervisor.model.aws_role import ROLE_VARIABLE
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER

@@ -34,8 +34,8 @@ from supervisor.fleet import rebooter
 from supervisor.fleet.data import observer
 from supervisor.gossip.keys import identity
 from supervisor.gossip.presets import PRESETS
-from supervisor.health import listeners
-from supervisor.health.symptoms.host_watch import HostWatch
+from supervisor.health import port_checks
+from supervisor.health.symptoms.disk_memory_clock_watch import HostWatch
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.addresses import Network
 from supervisor.ring import own_address
@@ -172,7 +172,7 @@ def patch_supervisor(fleet: Fleet) -> Iterator[None]:
             "is_reboot_due": lambda: get_loop().machine.needs_reboot,
             "run_command": run_system_command,
         },
-        listeners: {"read_listeners": listeners.Listeners},
+        port_checks: {"read_listeners": port_checks.Listeners},
         port_owner_lookup: {"find_own_listeners": lambda *_: []},
         site_probe: {"try_connection": try_connection},
         visitor: {

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from stead.project.agent.archiver.copier import Copier, Source
 from steadlib.errors import DeniedError, UnavailableError
 from supervisor.backups import programs
-from supervisor.backups.copy_server import CopyServer, format_authorization
 from supervisor.backups.programs import DiskGuard
+from supervisor.backups.repository_server import CopyServer, format_authorization
 from supervisor.backups.restic import Repository
 
 KEY = "key"

@@ -15,7 +15,7 @@ from supervisor.features.notifications.core.incident_rules import DEFAULT_RULES,
 from supervisor.features.projects.checks import group_by_cause, judge_project
 from supervisor.features.projects.core.verdict import ProjectView, link_causes, list_checks
 from supervisor.features.projects.record import Deployment, Member, Record
-from supervisor.health.symptoms.core import findings
+from supervisor.health.symptoms.core import symptom_encoding
 from supervisor.health.symptoms.core.incidents import update_incidents
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import ServiceFailure
@@ -220,9 +220,9 @@ def test_the_restore_names_the_environment_and_needs_a_copy_of_lost_backups():
 @pytest.mark.parametrize("level", [Level.AT_RISK, Level.UNVERIFIED])
 def test_warning_changes_the_project_level_without_an_alert(level):
     warning = make_symptom(Kind.DEGRADED, "shop", "web2", topic="doubt", level=level)
-    assert findings.decode_symptoms(findings.encode_symptoms([warning], "web1"), "web1") == (
-        warning,
-    )
+    assert symptom_encoding.decode_symptoms(
+        symptom_encoding.encode_symptoms([warning], "web1"), "web1"
+    ) == (warning,)
     assert judge_project(list_causes([warning])) is level
     assert list_alerts({warning: (0, 900)}) == []
 

@@ -1,0 +1,332 @@
+"""Choose the backup, the part of PostgreSQL's log and the sources that a restore uses.
+
+A source is a location as one host sees it. The freshest data wins, and of the sources that have it,
+one that needs no transfer.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+from typing import Final, Protocol
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from steadlib.errors import ConflictError, NotFoundError
+from supervisor.backups import log_catalog, newest_backup
+from supervisor.backups.log_catalog import LogEntry, LogRange, Recovery
+from supervisor.backups.snapshots import Snapshot
+from supervisor.model.backups import generations
+from supervisor.model.backups.moments import LATEST, describe_moment
+
+# A host receives each commit at once, but the time that it notes can lag by two readings. A remote
+# location only has what was uploaded, so it gets no such credit.
+UNRECORDED_LOG_S: Final = 20.0
+# An intact source replaces a damaged one unasked if it is at most this much older.
+FALLBACK_LOSS_MAX_S: Final = 60.0
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    """The sorted backups and the archived log at a location."""
+
+    name: str
+    snapshots: Sequence[Snapshot] = ()
+    log: Sequence[LogEntry] = ()
+    needs_transfer: bool = False
+    is_remote: bool = False  # Whether it is a bucket or an SFTP server.
+    is_named: bool = False  # Whether the user has passed it with `--from`.
+    is_maintained: bool = False  # Other locations may only have leftovers.
+
+
+class EarlierRestore(Protocol):
+    """A restore that has replayed the log of `log_generation` until `moment`, unless that is 0."""
+
+    @property
+    def moment(self) -> float: ...
+    @property
+    def log_generation(self) -> int: ...
+
+
+class Goal(Struct, frozen=True, kw_only=True):
+    """What the user has asked for, and what is known about the current data.
+
+    `is_move` means that the data goes to another host, and `is_lost` that its host is unreachable.
+    If a restore began the current generation, it used `first_backup`. Only the hosts have the
+    whole `first_restore`.
+    """
+
+    service: str
+    known: newest_backup.Lineage = field(default_factory=newest_backup.Lineage)
+    backup_id: str = ""
+    at: float | None = None
+    is_move: bool = False
+    is_lost: bool = False
+    first_backup: str = ""
+    first_restore: EarlierRestore | None = None
+
+
+class ChosenLog(Struct, frozen=True):
+    source: Source
+    recovery: Recovery
+
+    def estimate_end(self, *, is_lost: bool) -> tuple[int, float]:
+        has_unrecorded_log = is_lost and not self.source.is_remote
+        lag_s = UNRECORDED_LOG_S if has_unrecorded_log else 0
+        return self.recovery.generation, self.recovery.until + lag_s
+
+
+class Choice(Struct, frozen=True, kw_only=True):
+    """A backup, and where PostgreSQL comes from: the log, an earlier dump or the backup itself.
+
+    `is_short` means that the log does not reach the moment that the backup needs.
+    """
+
+    source: Source
+    backup: Snapshot
+    log: ChosenLog | None = None
+    earlier_dump: Snapshot | None = None
+    is_short: bool = False
+
+    @property
+    def database_moment(self) -> float:
+        return self.log.recovery.until if self.log else (self.earlier_dump or self.backup).dumped_at
+
+    @property
+    def generation(self) -> int:
+        return self.log.recovery.generation if self.log else self.backup.generation
+
+
+def choose(sources: Sequence[Source], goal: Goal) -> Choice:
+    """Raise NotFoundError if nothing meets the goal, and ConflictError if the user must choose."""
+    sources = sorted(sources, key=lambda source: source.needs_transfer)
+    named = list_binding(sources, goal)
+    backup_sources = named or sources
+    if goal.at is not None and goal.at != LATEST:
+        return choose_moment(sources, backup_sources, goal, goal.at)
+    wants_end = goal.at == LATEST or (goal.is_move and not goal.backup_id and not named)
+    generation = max(goal.known.generation, find_newest_generation(sources))
+    end = find_log_end(sources, generation, is_lost=goal.is_lost) if wants_end else None
+    if goal.backup_id:
+        backup = find_by_id(backup_sources, goal.service, goal.backup_id)
+    else:
+        backup = choose_newest(backup_sources, goal, generation, has_log=end is not None)
+    source = find_holder(backup_sources, backup)
+    # A planned move prefers its final dump, which also has the unlogged tables.
+    is_planned = goal.at is None and not goal.is_lost
+    backup_moment = backup.at if is_planned or backup.needs_log else backup.dumped_at
+    if end and end.estimate_end(is_lost=goal.is_lost) > (backup.generation, backup_moment):
+        return Choice(source=source, backup=backup, log=end)
+    first = goal.first_restore
+    if not goal.backup_id and backup.generation < generation and first and first.moment:
+        return approach_moment(sources, source, backup, first.moment, first.log_generation)
+    if backup.needs_log:
+        return approach_moment(sources, source, backup, backup.at, backup.generation)
+    return Choice(source=source, backup=backup)
+
+
+def list_binding(sources: Sequence[Source], goal: Goal) -> list[Source]:
+    """Return the copy that the backup must come from. For `latest`, it is one source among all."""
+    return [source for source in sources if source.is_named and goal.at != LATEST]
+
+
+def may_be_outdated(
+    sources: Sequence[Source], goal: Goal, chosen: Choice, failed_names: Collection[str]
+) -> bool:
+    """Return whether an unreadable source probably has newer data than the choice."""
+    is_exact = goal.at != LATEST and (goal.at or goal.backup_id or list_binding(sources, goal))
+    if is_exact or not any(item.is_maintained and item.name in failed_names for item in sources):
+        return False
+    used = chosen.log.source if chosen.log else chosen.source
+    # With a remote location, the copy host only keeps the log up to date.
+    has_old_files = not chosen.source.is_remote and any(item.is_remote for item in sources)
+    is_leftover = not used.is_maintained or (has_old_files and not chosen.source.is_named)
+    return is_leftover or used.name in failed_names
+
+
+def exclude(sources: Sequence[Source], chosen: Choice, *, is_log: bool) -> list[Source]:
+    """Return the sources without the chosen base backup, or the chosen repository of backups."""
+    if is_log and chosen.log is not None:
+        damaged, base = chosen.log.source, chosen.log.recovery.base
+        remainder = replace(damaged, log=[item for item in damaged.log if item != base])
+    else:
+        damaged, remainder = chosen.source, replace(chosen.source, snapshots=())
+    return [remainder if source is damaged else source for source in sources]
+
+
+def measure_loss(best: Choice, other: Choice) -> float:
+    """Return by how many seconds an alternative is older. Another generation is no alternative."""
+    if other.generation != best.generation:
+        return math.inf
+    return max(best.backup.at - other.backup.at, best.database_moment - other.database_moment)
+
+
+def find_newest_generation(sources: Sequence[Source]) -> int:
+    numbers = [snapshot.generation for snapshot in list_snapshots(sources)]
+    return max([0, *numbers, *(entry.generation for entry in list_entries(sources))])
+
+
+def list_snapshots(sources: Sequence[Source]) -> list[Snapshot]:
+    """Return each backup once, from oldest to newest."""
+    by_id = {snapshot.id: snapshot for source in sources for snapshot in source.snapshots}
+    return sorted(by_id.values(), key=rank_backup)
+
+
+def list_entries(sources: Sequence[Source]) -> list[LogEntry]:
+    return [entry for source in sources for entry in source.log]
+
+
+def rank_backup(snapshot: Snapshot) -> tuple[int, bool, str, int, float]:
+    """Order backups across repositories. Older versions restarted the sequence in each one."""
+    is_continuous = bool(snapshot.started_at)
+    location_since = "" if is_continuous else snapshot.writer.partition("@")[2]
+    return snapshot.generation, is_continuous, location_since, snapshot.sequence, snapshot.at
+
+
+def find_holder(sources: Sequence[Source], backup: Snapshot) -> Source:
+    return next(
+        source for source in sources if any(other.id == backup.id for other in source.snapshots)
+    )
+
+
+def find_by_id(sources: Sequence[Source], service: str, backup_id: str) -> Snapshot:
+    for snapshot in (snapshot for source in sources for snapshot in source.snapshots):
+        if snapshot.stored_id == backup_id[: newest_backup.SHORT_ID_LENGTH]:
+            return snapshot
+    return newest_backup.choose_backup(
+        service, list_snapshots(sources), backup_id, newest_backup.Lineage()
+    )
+
+
+def find_first_backup(sources: Sequence[Source], goal: Goal, generation: int) -> Snapshot | None:
+    """Return the backup with which a generation began, if that is known."""
+    if generation != goal.known.generation or goal.known.unreachable_hosts:
+        return None
+    return next((item for item in list_snapshots(sources) if item.id == goal.first_backup), None)
+
+
+def choose_newest(
+    sources: Sequence[Source], goal: Goal, generation: int, *, has_log: bool
+) -> Snapshot:
+    """Return the newest backup of the current generation, by the rules in newest_backup.py."""
+    snapshots, known = list_snapshots(sources), goal.known
+    if snapshots and snapshots[-1].generation < generation:
+        if has_log and (first_backup := find_first_backup(sources, goal, generation)):
+            return first_backup
+        if generation > known.generation:
+            known = replace(known, generation=generation, base_backup="")
+    freshest = find_holder(sources, snapshots[-1]).snapshots if snapshots else ()
+    try:
+        return newest_backup.choose_backup(goal.service, freshest, "", known)
+    except ConflictError as error:
+        if has_log:
+            error.next += ", and with --at latest to get PostgreSQL's last archived commit"
+        raise
+
+
+def find_log_end(
+    sources: Sequence[Source], generation: int, *, is_lost: bool = False
+) -> ChosenLog | None:
+    logs = list_logs(sources, None, generation)
+    return max(logs, key=lambda log: log.estimate_end(is_lost=is_lost), default=None)
+
+
+def find_log_at(sources: Sequence[Source], moment: float) -> ChosenLog | None:
+    """Return the log of the generation that was current at a moment."""
+    recovery = log_catalog.choose_recovery(list_entries(sources), moment)
+    return next(iter(list_logs(sources, moment, recovery.generation)), None) if recovery else None
+
+
+def list_logs(sources: Sequence[Source], moment: float | None, generation: int) -> list[ChosenLog]:
+    return [
+        ChosenLog(source, recovery)
+        for source in sources
+        if source.log and (recovery := log_catalog.choose_recovery(source.log, moment, generation))
+    ]
+
+
+def approach_moment(
+    sources: Sequence[Source], source: Source, backup: Snapshot, moment: float, generation: int
+) -> Choice:
+    """Combine a backup with PostgreSQL's data at a moment, or else with the last before it."""
+    for log in list_logs(sources, moment, generation):
+        return Choice(source=source, backup=backup, log=log)
+    candidates = [
+        Choice(source=holder, backup=backup, earlier_dump=dump, is_short=True)
+        for holder in (source, *sources)
+        if any(other.id == backup.id for other in holder.snapshots)
+        for dump in holder.snapshots
+        if not dump.needs_log and dump.generation == generation and dump.at <= moment
+    ]
+    candidates += [
+        Choice(
+            source=source,
+            backup=backup,
+            log=ChosenLog(other, recovery),
+            is_short=recovery.until < moment - UNRECORDED_LOG_S,
+        )
+        for other in sources
+        for recovery in log_catalog.list_recoveries(other.log)
+        if recovery.generation == generation and recovery.until <= moment
+    ]
+    if not candidates:
+        dumps = [snapshot for snapshot in list_snapshots(sources) if not snapshot.needs_log]
+        listing = newest_backup.format_listing(dumps) or "none"
+        raise NotFoundError(
+            f"backup {backup.id}",
+            f"needs PostgreSQL's log of {describe_moment(moment)}, which is not archived",
+            next=f"pass the ID of a backup with a dump: {listing}",
+        )
+    return max(candidates, key=lambda candidate: candidate.database_moment)
+
+
+def choose_moment(
+    sources: Sequence[Source], backup_sources: Sequence[Source], goal: Goal, moment: float
+) -> Choice:
+    """Return the log at a moment and the last backup before it. Without a log, return only that."""
+    log = find_log_at(sources, moment)
+    snapshots = list_snapshots(backup_sources)
+    earlier = [snapshot for snapshot in snapshots if snapshot.at <= moment]
+    if log is None and (list_entries(sources) or goal.backup_id or not earlier):
+        raise build_refusal(sources, moment)
+    generation = log.recovery.generation if log else earlier[-1].generation
+    if goal.backup_id or not snapshots:
+        backup = find_by_id(backup_sources, goal.service, goal.backup_id)
+    elif is_replaced(sources, goal, generation, moment):
+        raise build_refusal(sources, moment)
+    elif earlier and earlier[-1].generation == generation:
+        backup = earlier[-1]
+    elif first_backup := find_first_backup(backup_sources, goal, generation):
+        backup = first_backup
+    else:
+        own = [snapshot for snapshot in snapshots if snapshot.generation == generation]
+        backup = (own or earlier[-1:] or snapshots)[0]
+    return Choice(source=find_holder(backup_sources, backup), backup=backup, log=log)
+
+
+def is_replaced(sources: Sequence[Source], goal: Goal, generation: int, moment: float) -> bool:
+    """Return whether a newer generation had begun by a moment. Its number is its first second."""
+    others = {goal.known.generation, *(snapshot.generation for snapshot in list_snapshots(sources))}
+    others.update(entry.generation for entry in list_entries(sources))
+    return any(generation < other < generations.format_generation(moment) for other in others)
+
+
+def build_refusal(sources: Sequence[Source], moment: float) -> NotFoundError:
+    ranges = log_catalog.list_ranges(list_entries(sources))
+    snapshots = list_snapshots(sources)
+    nearest = [snapshot for snapshot in snapshots if snapshot.at <= moment][-1:] or snapshots[:1]
+    causes = ["cannot be restored"]
+    if ranges:
+        causes.append(f"PostgreSQL's log covers {', '.join(map(describe_range, ranges))}")
+    causes.append(f"the nearest backup is {newest_backup.format_listing(nearest) or 'unknown'}")
+    return NotFoundError(
+        f"the moment {describe_moment(moment)}",
+        "; ".join(causes),
+        next="choose another moment or --at latest, or pass a backup's ID instead",
+        ranges=[[period.since, period.until] for period in ranges],
+    )
+
+
+def describe_range(period: LogRange) -> str:
+    """Format a period, rounded inwards so that both ends can be restored."""
+    return f"{describe_moment(period.since + 0.001)} to {describe_moment(period.until)}"

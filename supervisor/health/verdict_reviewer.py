@@ -1,0 +1,44 @@
+"""Apply the fleet's verdict to the symptoms from which incidents and alerts are made."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final, override
+
+from supervisor.api.host import Host
+from supervisor.base import clock
+from supervisor.fleet.fleet_view import read_view
+from supervisor.health.core.alerts import Additions, find_additions
+from supervisor.health.core.judgement import judge
+from supervisor.health.evidence_gathering import gather_evidence
+from supervisor.health.symptoms.symptom_reviewer import SymptomReviewer
+from supervisor.model.symptom import Symptom
+
+# Alerts are updated every few seconds. A large ring reaches a new verdict less often.
+PAUSE_PER_HOST_S: Final = 0.03
+
+
+class VerdictReviewer(SymptomReviewer):
+    name = "fleet verdict"
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._additions, self._due_at = Additions(), -inf
+
+    @override
+    def review(self, symptoms: Sequence[Symptom]) -> list[Symptom]:
+        if clock.now() >= self._due_at:
+            self._additions = self._find_additions(symptoms)
+            self._due_at = clock.now() + PAUSE_PER_HOST_S * len(self._host.ring.members)
+        return self._additions.apply(symptoms)
+
+    def _find_additions(self, symptoms: Sequence[Symptom]) -> Additions:
+        view = read_view(self._host)
+        if not view.declaration.services:
+            return Additions()
+        verdict = judge(gather_evidence(view, symptoms))
+        names = {host.label: host.name for host in view.hosts}
+        former_ids = view.declaration.former_hosts
+        former_hosts = {host.label for host in view.hosts if host.member_id in former_ids}
+        return find_additions(verdict, names, former_hosts)
