@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import secrets
-from base64 import b64encode
 from typing import Final
 
 # Names that suggest a secret, such as `DB_PASSWORD`, `API_KEY` or `SENTRY_DSN`.
@@ -27,8 +25,6 @@ NO_CREDENTIAL: Final = re.compile(r"(?i)true|false|yes|no|on|off|null|[01]|/.*")
 DEVELOPMENT: Final = re.compile(
     r"(?i)\w*(?:DEBUG|RELOAD|NO_SSL)=(?:1|true|on|yes)|\w*(?:ENV|ENVIRONMENT)=(?:dev\w*|local)"
 )
-APP_KEY: Final = re.compile(r"(?i)(?:^|\.)app_key$")  # `APP_KEY` or `env.APP_KEY`.
-SECRET_BYTES: Final = 32
 
 
 def is_secret(name: str, value: str = "") -> bool:
@@ -50,17 +46,6 @@ def is_session_key(name: str) -> bool:
     Examples are `secret_key_base` and `env.APP_KEY`.
     """
     return is_internal_secret(name) and bool(re.search(r"(?i)secret|(?:^|\.)app_key$", name))
-
-
-def generate_secret(key: str = "") -> str:
-    """Generate a random secret that never needs quoting.
-
-    It is long enough for Rails, Django, Symfony and Phoenix. An APP_KEY is generated in Laravel's
-    format, which other frameworks also accept.
-    """
-    if APP_KEY.search(key):
-        return f"base64:{b64encode(secrets.token_bytes(SECRET_BYTES)).decode()}"
-    return secrets.token_hex(SECRET_BYTES)
 
 
 def is_credential(name: str, value: str) -> bool:

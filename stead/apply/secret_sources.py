@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import FleetFile, to_variable
 from stead.plan.secrets.actions import NewValue

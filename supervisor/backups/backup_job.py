@@ -16,8 +16,8 @@ import json
 import os
 import shutil
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -36,21 +36,20 @@ from steadlib.errors import (
     ServiceError,
     SteadError,
     StorageError,
-    UnavailableError,
     with_next,
 )
 from steadlib.files import write_atomic
 from steadlib.linux.account import Account
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.backups import databases, kept_packages, staging
+from supervisor.backups import databases, kept_packages
 from supervisor.backups.backup_manifest import APPLICATION, BackupSettings
+from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_directory import DataDirectory
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups import redis, sqlite
-from supervisor.backups.log_archive.archive_host import ArchiveHost
-from supervisor.backups.log_archive.verification import replay_own_archive
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import (
     COPIES_DIR,
     NEEDS_LOG_TAG,
@@ -58,16 +57,13 @@ from supervisor.backups.restic import (
     STARTED_TAG,
     Repository,
 )
-from supervisor.backups.snapshots import (
-    Snapshot,
-    choose_expired,
-    find_last_passed,
-    is_maintenance_due,
-)
+from supervisor.backups.restore_tests import test_restore
+from supervisor.backups.retention import choose_expired, find_last_passed, is_maintenance_due
+from supervisor.backups.snapshots import Snapshot
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
-from supervisor.model.backups.backup_state import DUMP_EVERY_S, REPAIR_ADVICE
+from supervisor.model.backups.backup_state import DUMP_EVERY_S
 from supervisor.model.messages.service_status import GetStatus
 
 # Notes are limited because an application's users can upload any number of corrupt files.
@@ -85,32 +81,6 @@ class Report(Struct, frozen=True):
 
     warnings: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-
-
-class Subject(Struct, frozen=True, kw_only=True):
-    """A data set as it is on this host now.
-
-    Attributes:
-        generation: The generation of its data, which each restore increases.
-        packages: The running packages, by kind of server or APPLICATION.
-        collect_settings: Returns the configuration and the secrets to save.
-        archives_log: Whether an archiver is meant to save PostgreSQL's log.
-        test_command: The command that repeats a restore test.
-        outdated_advice: What to do if another host has restored the data.
-        tags: Further tags for the backup.
-        saves_packages: Whether the backup includes the archives of the packages.
-    """
-
-    data: DataSet
-    generation: int
-    packages: Mapping[str, InstalledPackage]
-    collect_settings: Callable[[], BackupSettings]
-    archive: ArchiveHost
-    archives_log: bool
-    test_command: str
-    outdated_advice: str
-    tags: Sequence[str] = ()
-    saves_packages: bool = True
 
 
 @contextmanager
@@ -401,48 +371,3 @@ def copy_sqlite(
     report.warnings.extend(copies.warnings)
     report.errors.extend(copies.errors.values())
     return copies.digests
-
-
-def test_restore(subject: Subject, source: Repository, backup_id: str) -> None:
-    """Stage a backup as a restore on a new host would, discard it, and record the result."""
-    data = subject.data
-    area = staging.StagingArea(data, "test", data.directory)
-    failure = f"the backup was saved, but its restore test failed (backup {backup_id})"
-
-    def record_result(*, has_passed: bool) -> None:
-        data.write_state(
-            data.read_state().with_test(backup_id, clock.wall(), has_passed=has_passed)
-        )
-
-    # An interrupted test has no result, so it stays due.
-    try:
-        with ExitStack() as cleanup:
-            cleanup.callback(area.discard)  # On a full disk, this makes room for the result.
-            differences = area.stage(source, backup_id, say=say).differences
-            if not differences and subject.archives_log:
-                differences = _test_log(area, subject.archive)
-    except OSError:
-        record_result(has_passed=False)
-        raise
-    except SteadError as error:
-        record_result(has_passed=False)
-        # restic's errors have this type, and those of the database servers do not.
-        advice = REPAIR_ADVICE if isinstance(error, UnavailableError) else ""
-        raise type(error)(data.name, f"{failure}: {error}", next=error.next or advice) from error
-    record_result(has_passed=not differences)
-    if differences:
-        raise ServiceError(data.name, f"{failure}: {summarize_names(differences)}")
-    say("restore test passed")
-
-
-def _test_log(area: staging.StagingArea, host: ArchiveHost) -> list[str]:
-    """Replay the log archive if it is current. Otherwise it is new, or already has an incident."""
-    name = area.data.servers.get("postgresql", "")
-    state = host.read_state()
-    is_current = state.is_current(clock.wall()) and state.generation == host.read_generation()
-    if not is_current or not databases.is_loaded(name):
-        return []
-    say("replaying PostgreSQL's log in a new server")
-    area.discard()
-    runner = area.create_runner(area.data.locate(name), databases.find_package(name))
-    return replay_own_archive(host, runner)

@@ -15,7 +15,8 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.linux.account import Account, can_switch_user, clean_environment
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.backups.database_backups import mariadb, postgresql, redis
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
 from supervisor.model.messages.service import StartService, StopService

@@ -18,12 +18,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.model.backups.backup_state import DAY_S
-
 LOG_SUFFIX: Final = ".log"  # The archive's repository is next to that of the backups.
-RETENTION_S: Final = 7 * DAY_S
-KEEP_LAST_BASES: Final = 2  # These outlast the retention period, because the clock may be wrong.
-SUPERSEDED_GRACE_S: Final = 3600.0  # A running restore may have chosen a piece that has grown.
 
 
 class LogEntry(Struct, frozen=True, kw_only=True):
@@ -87,7 +82,7 @@ def list_recoveries(entries: Sequence[LogEntry]) -> list[Recovery]:
 
     `entries` are those of one or more repositories, each in the order in which they were saved.
     """
-    pieces = sorted(_find_longest_pieces(entries).values(), key=lambda piece: piece.first)
+    pieces = sorted(find_longest_pieces(entries).values(), key=lambda piece: piece.first)
     recoveries = []
     for base in (entry for entry in entries if entry.data_id):
         needed: list[LogEntry] = []
@@ -139,7 +134,7 @@ def parse_identity(identity: str) -> tuple[str, int]:
     return system, int(timeline, 16)
 
 
-def _find_longest_pieces(entries: Sequence[LogEntry]) -> dict[tuple[str, int], LogEntry]:
+def find_longest_pieces(entries: Sequence[LogEntry]) -> dict[tuple[str, int], LogEntry]:
     pieces = sorted((entry for entry in entries if not entry.data_id), key=lambda item: item.extent)
     return {(piece.chain, piece.first): piece for piece in pieces}
 
@@ -147,7 +142,7 @@ def _find_longest_pieces(entries: Sequence[LogEntry]) -> dict[tuple[str, int], L
 def list_pieces_from(entries: Sequence[LogEntry], generation: int, segment: int) -> list[LogEntry]:
     """Return the pieces that have this segment or later ones, and in any case the newest, last."""
     own = [entry for entry in entries if entry.generation == generation]
-    pieces = sorted(_find_longest_pieces(own).values(), key=lambda item: (item.at, item.extent))
+    pieces = sorted(find_longest_pieces(own).values(), key=lambda item: (item.at, item.extent))
     return [piece for piece in pieces if piece.last >= segment or piece is pieces[-1]]
 
 
@@ -193,39 +188,3 @@ def choose_recovery(
         if piece.at >= at and piece.lsn >= chosen.base.lsn
     )
     return Recovery(base=chosen.base, pieces=chosen.pieces[:count], at=at)
-
-
-def choose_expired(
-    entries: Sequence[LogEntry],
-    now_s: float,
-    generation: int,
-    grace_s: float = SUPERSEDED_GRACE_S,
-    *,
-    needs_space: bool = False,
-) -> list[LogEntry]:
-    """Return the entries that a host with `generation` may remove while it saves no base backup.
-
-    With `needs_space`, the oldest base backup expires early, unless it is the only one.
-    """
-    entries = [entry for entry in entries if entry.generation <= generation]
-    recoveries, start_s = list_recoveries(entries), now_s - RETENTION_S
-    # In each chain, the last base backup before the retention period restores its beginning.
-    last_before = {item.base.chain: item.base for item in recoveries if item.base.at <= start_s}
-    retained = [
-        item
-        for item in recoveries
-        if item.base.at > start_s
-        or (item.until > start_s and item.base == last_before[item.base.chain])
-        or item in recoveries[-KEEP_LAST_BASES:]
-    ]
-    if needs_space:
-        retained = retained[1:] or retained
-    needed = {entry for item in retained for entry in (item.base, *item.pieces)}
-    if not needs_space:
-        names = {(entry.chain, entry.first) for entry in needed}
-        versions = [
-            item for item in entries if not item.data_id and (item.chain, item.first) in names
-        ]
-        earlier = [item for item in versions if item.at < now_s - grace_s]
-        needed.update(set(versions) - set(earlier), _find_longest_pieces(earlier).values())
-    return [entry for entry in entries if entry not in needed]

@@ -6,7 +6,6 @@ A program is stopped before it fills a disk, and is killed when this process exi
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -17,54 +16,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Any, Final
 
-from steadlib.errors import ServiceError, StorageError, UnavailableError
-from steadlib.limits import GIB, MIB
+from steadlib.errors import ServiceError, UnavailableError
 from steadlib.linux.account import Account
 from steadlib.linux.program import ProgramResult
 from steadlib.linux.system_calls import LIBC
+from supervisor.backups.disk_guard import DiskGuard
 
 PR_SET_PDEATHSIG: Final = 1  # The prctl option that signals a process when its parent exits.
 POLL_S: Final = 0.05
-RESERVE_MAX: Final = 2 * GIB
 SERVER_WAIT_S: Final = 900.0  # Redis loads all its data before it responds.
 QUOTED_LINES: Final = 3  # How many of the first and of the last output lines an error quotes.
 QUOTED_LINE_MAX: Final = 300  # The maximum length of each quoted line.
-
-
-def compute_reserve(disk_size: int) -> int:
-    return min(disk_size // 10, RESERVE_MAX)
-
-
-class DiskGuard:
-    """A free-space monitor for the disks that hold the given directories.
-
-    A tenth of each disk, up to 2 GiB, is reserved for the running services. If a disk is already
-    nearly full, half of its remaining space may be used, so that small backups still work. Work
-    that repeats unattended sets `is_strict`, because it would fill the disk half by half.
-    """
-
-    def __init__(self, *directories: Path, is_strict: bool = False) -> None:
-        usages = {directory: shutil.disk_usage(directory) for directory in directories}
-        self._reserves = {
-            directory: min(
-                compute_reserve(usage.total), usage.total if is_strict else usage.free // 2
-            )
-            for directory, usage in usages.items()
-        }
-
-    def check(self) -> None:
-        """Raise StorageError if a disk has reached its reserve."""
-        for directory, reserve in self._reserves.items():
-            if shutil.disk_usage(directory).free < reserve:
-                cause = (
-                    f"does not have enough free space: aborted to keep {reserve // MIB} MiB free "
-                    "for the running services"
-                )
-                raise StorageError(
-                    f"the disk containing {directory}",
-                    cause,
-                    next="free some space or enlarge the disk",
-                )
 
 
 @contextmanager

@@ -23,7 +23,8 @@ from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError
 from steadlib.files import make_dirs
 from steadlib.linux.program import ProgramResult
 from steadlib.polling import poll_until
-from supervisor.backups.programs import DiskGuard, run_guarded
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import run_guarded
 from supervisor.backups.snapshots import Snapshot, sort_snapshots
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import REPAIR_ADVICE

@@ -41,10 +41,11 @@ from supervisor.backups.database_backups import (
     postgresql_detach,
     sqlite,
 )
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import Recovery
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.client.local_root import ROOT
 

@@ -20,7 +20,8 @@ from stead.project.agent.database_access import usage
 from stead.project.agent_protocol.database_operations import DatabaseUsage, GetDatabaseUsage
 from supervisor.backups import databases
 from supervisor.backups.database_backups import major_versions, postgresql, redis
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT

@@ -13,7 +13,8 @@ import pytest
 from hart.installed.tree import InstalledTree
 from supervisor.backups import databases
 from supervisor.backups.database_backups import redis
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.plans.packages import build_plan, build_released_plan, install_archives

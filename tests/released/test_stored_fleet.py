@@ -15,7 +15,7 @@ import pytest
 from hart.root import Root
 from stead.apply.backup_keys import derive_service_key
 from steadlib.errors import EXIT_DIFFERS, ConflictError, ServiceError
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.restic import Repository
 from supervisor.backups.restore_choice import rank_backup
 from supervisor.fleet.data.directory_mark import read_mark

@@ -20,10 +20,10 @@ from stead.hosts.local_backup_keys import read_local_keys
 from stead.project.configuration.project_file import parse
 from steadlib.messages import to_plain
 from supervisor.backups.database_backups.sqlite import restore_copies
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.spool import Spool
 from supervisor.backups.log_catalog import choose_recovery
-from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import Repository
 from supervisor.backups.staging import _read_settings
 from supervisor.features.metrics.core.series import METRICS

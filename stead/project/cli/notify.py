@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from stead.environments import format_project_command
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently

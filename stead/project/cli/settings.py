@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from stead.environments import format_project_command
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option

@@ -12,7 +12,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from getpass import getpass
 from typing import Any, Final
 
-from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
+from hart.config.secret_generation import generate_secret
+from hart.config.secret_names import is_internal_secret, is_secret
 from stead.hosts.ring import encode_config, wait_for_replication
 from stead.hosts.ssh import is_interactive
 from stead.project.agent_protocol.operations import CompareSecrets, ReadConfig, StoreSecrets

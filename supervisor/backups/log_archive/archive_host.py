@@ -14,6 +14,7 @@ from steadlib.errors import FormatError, NotFoundError
 from steadlib.linux.account import get_current_account
 from supervisor.backups import databases
 from supervisor.backups.data_set import DataSet
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import (
     LogRepository,
@@ -21,7 +22,7 @@ from supervisor.backups.log_archive.repository import (
 )
 from supervisor.backups.log_archive.spool import Spool
 from supervisor.backups.log_rules import ServerAddress
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import KEY_FILE

@@ -23,17 +23,13 @@ from msgspec.structs import replace
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import walk, write_atomic
+from supervisor.backups.disk_guard import DiskGuard, compute_reserve
 from supervisor.backups.log_archive import cleanup_locks, server_access, transfers
 from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.transfers import Transfer
-from supervisor.backups.log_catalog import (
-    SUPERSEDED_GRACE_S,
-    LogEntry,
-    choose_expired,
-    find_former_piece,
-    list_recoveries,
-)
+from supervisor.backups.log_catalog import LogEntry, find_former_piece, list_recoveries
+from supervisor.backups.log_retention import SUPERSEDED_GRACE_S, choose_expired
 from supervisor.backups.log_rules import (
     RECEIVER_FAILURES_MAX,
     Chain,
@@ -41,7 +37,6 @@ from supervisor.backups.log_rules import (
     ServerAddress,
     is_too_large,
 )
-from supervisor.backups.programs import DiskGuard, compute_reserve
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState

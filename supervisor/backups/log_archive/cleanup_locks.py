@@ -23,7 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.restic import QUERY_TIMEOUT_S, Repository
 from supervisor.base import clock
 from supervisor.model.backups.log_state import LEASE_FILE_S

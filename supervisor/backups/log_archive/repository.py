@@ -26,10 +26,10 @@ from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError
 from steadlib.limits import GIB
 from supervisor.backups.data_set import DataSet
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive import cleanup_locks
 from supervisor.backups.log_catalog import LOG_SUFFIX, LogEntry
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
-from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import (
     QUERY_TIMEOUT_S,
     Repository,

@@ -24,12 +24,13 @@ from msgspec.structs import replace
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.backups import log_rules
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import LogEntry, parse_identity
 from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Reading
 from supervisor.backups.log_timelines import name_segment
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 
 SEGMENT_FILE: Final = re.compile(r"[0-9A-F]{24}(\.partial)?")
 CATCH_UP_S: Final = 4.0

@@ -16,12 +16,13 @@ from steadlib.errors import ConflictError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.backups import log_timelines
 from supervisor.backups.database_backups.postgresql import PSQL
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.server_access import QUERY_CONNECTION, QUERY_TIMEOUT_S
 from supervisor.backups.log_catalog import LogEntry, list_pieces_from
 from supervisor.backups.log_rules import SEGMENT_SIZE, parse_segment_number
 from supervisor.backups.log_timelines import Position
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 from supervisor.base import clock
 
 REPLAY_WAIT_S: Final = 60.0  # The service asks again if its standby needs longer.

@@ -12,11 +12,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, StorageError, UnavailableError
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.spool import Spool, build_entry
 from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Mark
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 from supervisor.base import clock
 
 POLL_S: Final = 0.5

@@ -21,7 +21,7 @@ from steadlib.limits import KIB
 from supervisor.backups import databases, repository_server
 from supervisor.backups.data_directory import chown_tree
 from supervisor.backups.data_set import DataSet
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.restic import (
     Repository,
     escape_pattern,

@@ -27,10 +27,10 @@ from supervisor.backups.backup_manifest import APPLICATION, StagedBackup
 from supervisor.backups.data_directory import Exchange
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups.postgresql import DATA_SUBDIRECTORY
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.repository import open_log_repository
 from supervisor.backups.log_catalog import LogEntry, Recovery
 from supervisor.backups.newest_backup import Lineage
-from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError
 from supervisor.backups import databases
-from supervisor.backups.backup_job import Subject, record_run, run_steps
+from supervisor.backups.backup_job import record_run, run_steps
 from supervisor.backups.backup_manifest import APPLICATION
+from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress

@@ -19,9 +19,9 @@ from steadlib.linux.account import Account
 from supervisor.backups import databases
 from supervisor.backups.data_directory import chown_tree
 from supervisor.backups.database_backups.postgresql import CONNECTION_ENV, DATA_SUBDIRECTORY
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.repository import open_log_repository
 from supervisor.backups.log_archive.standby_catch_up import fetch_missing_log
-from supervisor.backups.programs import DiskGuard
 from supervisor.backups.worker.task_data_set import get_place, open_data_set
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups import log_requests

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec import structs
 
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from steadlib.cli.console import say
 from steadlib.cli.invocation import get_remote_host
 from steadlib.errors import BuildError, NotFoundError, UnavailableError

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from getpass import getpass
 
-from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
+from hart.config.secret_generation import generate_secret
+from hart.config.secret_names import is_internal_secret, is_secret
 from steadlib.cli.console import say, standard_input
 from steadlib.errors import ConfigError
 from supervisor.cli.backing_services.passwords import store_secret

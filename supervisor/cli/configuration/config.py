@@ -12,7 +12,7 @@ from msgspec import structs
 
 from hart.config.declared_types import parse_word
 from hart.config.layers import key_path, merge
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from hart.toml import dumps
 from steadlib.cli import declare
 from steadlib.cli.console import (

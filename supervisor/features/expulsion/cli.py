@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import click
 
-from hart.config.secret_names import generate_secret
+from hart.config.secret_generation import generate_secret
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_rows, warn
 from steadlib.cli.invocation import get_remote_host

@@ -9,7 +9,8 @@ from base64 import b64decode
 
 import pytest
 
-from hart.config.secret_names import generate_secret, is_internal_secret, is_secret
+from hart.config.secret_generation import generate_secret
+from hart.config.secret_names import is_internal_secret, is_secret
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from steadlib.errors import UnavailableError
-from supervisor.backups import backup_job
+from supervisor.backups import backup_job, restore_tests
 from supervisor.model.backups.backup_state import BackupState
 
 
@@ -32,10 +32,10 @@ def test_only_a_restore_test_that_has_finished_has_a_result(monkeypatch, error, 
     area.stage.side_effect = error
     states = [BackupState()]
     data.read_state, data.write_state = lambda: states[-1], states.append
-    monkeypatch.setattr(backup_job.staging, "StagingArea", lambda *_: area)
+    monkeypatch.setattr(restore_tests.staging, "StagingArea", lambda *_: area)
 
     with pytest.raises(type(error)):
-        backup_job.test_restore(Mock(data=data), Mock(), "1a")
+        restore_tests.test_restore(Mock(data=data), Mock(), "1a")
 
     assert states[-1].tests == results
     area.discard.assert_called_once()

@@ -11,15 +11,13 @@ import pytest
 
 from steadlib.limits import GIB
 from supervisor.backups.log_catalog import (
-    RETENTION_S,
-    SUPERSEDED_GRACE_S,
     LogEntry,
     LogRange,
-    choose_expired,
     choose_recovery,
     find_former_piece,
     list_ranges,
 )
+from supervisor.backups.log_retention import RETENTION_S, SUPERSEDED_GRACE_S, choose_expired
 from supervisor.backups.log_rules import Chain, Mark, Reading, ServerAddress, is_too_large
 from supervisor.model.backups.backup_state import DAY_S
 

@@ -7,12 +7,13 @@ from functools import partial
 
 import pytest
 
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.standby_catch_up import (
     fetch_missing_log,
     read_replayed_position,
 )
-from supervisor.backups.log_catalog import choose_expired, choose_recovery, list_ranges
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups.log_catalog import choose_recovery, list_ranges
+from supervisor.backups.log_retention import choose_expired
 from supervisor.backups.worker.standby_log import respond
 from supervisor.base import clock
 from tests.support.projects.archived_server import (

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from steadlib.errors import StorageError
-from supervisor.backups.programs import DiskGuard, run_guarded
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import run_guarded
 
 
 def test_a_program_is_stopped_when_the_disk_reaches_its_reserve(

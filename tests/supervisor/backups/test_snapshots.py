@@ -9,17 +9,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from supervisor.backups.snapshots import (
+from supervisor.backups.retention import (
     MAINTENANCE_BATCH,
     MAINTENANCE_EVERY_S,
-    ListedBackup,
-    Snapshot,
     choose_expired,
     choose_missing,
-    describe_backup,
     find_last_passed,
-    has_competing_writers,
     is_maintenance_due,
+)
+from supervisor.backups.snapshots import (
+    ListedBackup,
+    Snapshot,
+    describe_backup,
+    has_competing_writers,
     sort_snapshots,
 )
 from supervisor.model.backups.backup_state import DAY_S, BackupState

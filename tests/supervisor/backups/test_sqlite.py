@@ -17,7 +17,8 @@ from supervisor.backups.database_backups.sqlite import (
     is_application_database,
     restore_copies,
 )
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 
 
 @pytest.fixture

@@ -26,6 +26,7 @@ SOURCES = (
     # The choice of a backup
     "supervisor/backups/snapshots.py",
     "supervisor/backups/log_catalog.py",
+    "supervisor/backups/*retention.py",
     "supervisor/backups/newest_backup.py",
     "stead/project/backups/lineage.py",
     "supervisor/backups/restore_choice.py",

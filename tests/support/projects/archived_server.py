@@ -17,13 +17,14 @@ from pathlib import Path
 from steadlib.linux.account import Account, get_current_account
 from supervisor.backups.data_directory import chown_tree
 from supervisor.backups.database_backups.postgresql import CONNECTION_ENV, INITDB_OPTIONS, PSQL
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_rules import ServerAddress
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import Repository
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION

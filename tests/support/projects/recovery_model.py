@@ -21,7 +21,8 @@ from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coor
 from stead.project.backups.lineage import LastDeployment, RestoreAction
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from supervisor.backups import restore_choice
-from supervisor.backups.snapshots import Snapshot, choose_expired, find_last_passed
+from supervisor.backups.retention import choose_expired, find_last_passed
+from supervisor.backups.snapshots import Snapshot
 from supervisor.features.projects.record import (
     Deployment,
     Member,

@@ -23,15 +23,11 @@ from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
 from supervisor.backups import repository_server
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.repository_server import Summary
 from supervisor.backups.restic import Repository
-from supervisor.backups.snapshots import (
-    Snapshot,
-    choose_expired,
-    choose_missing,
-    is_maintenance_due,
-)
+from supervisor.backups.retention import choose_expired, choose_missing, is_maintenance_due
+from supervisor.backups.snapshots import Snapshot
 from supervisor.base import clock
 from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.backup_state import DAY_S

@@ -15,7 +15,7 @@ from stead.project.agent.projects import load_record
 from stead.project.agent_protocol.operations import SurveyCopy
 from stead.project.agent_protocol.replies import CopySurvey
 from steadlib.errors import ConflictError
-from supervisor.backups.programs import compute_reserve
+from supervisor.backups.disk_guard import compute_reserve
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.storage.project_paths import PROJECTS_DIR

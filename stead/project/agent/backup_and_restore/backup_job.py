@@ -18,8 +18,9 @@ from stead.project.agent.projects import load_record
 from stead.project.stored_options import ISOLATE_OPTION
 from steadlib.errors import ConflictError
 from supervisor.backups import databases
-from supervisor.backups.backup_job import Subject, record_run, run_steps
+from supervisor.backups.backup_job import record_run, run_steps
 from supervisor.backups.backup_manifest import APPLICATION, BackupSettings
+from supervisor.backups.backup_subject import Subject
 from supervisor.client.local_supervisor import send
 from supervisor.model.lifecycle.job_outcome import JobOutcome
 from supervisor.model.messages.service_status import GetStatus

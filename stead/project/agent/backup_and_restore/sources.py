@@ -25,9 +25,9 @@ from stead.project.agent_protocol.replies import BackupReleases, SourceContents
 from steadlib.errors import DeniedError, NotFoundError, SteadError, UnavailableError
 from steadlib.messages import from_plain
 from supervisor.backups import kept_packages
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import LOG_SUFFIX
-from supervisor.backups.programs import DiskGuard
 from supervisor.backups.restic import Repository
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.storage.project_paths import PROJECTS_DIR

@@ -36,7 +36,8 @@ from stead.project.agent.projects import ensure_project_dir
 from steadlib.errors import ConflictError, FormatError, ServiceError, SteadError
 from steadlib.limits import MIB
 from supervisor.backups.database_backups import postgresql
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 
 LOADED: Final = "stead_import"
 DROP_LOADED: Final = f"DROP DATABASE IF EXISTS {LOADED} WITH (FORCE)"

@@ -30,7 +30,8 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import databases
 from supervisor.backups.backup_manifest import GroupSettings
 from supervisor.backups.database_backups import mariadb, postgresql, redis
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
 from supervisor.service.data.database_releases import find_release_for_data
 

@@ -22,7 +22,8 @@ from supervisor.backups.newest_backup import (
     choose_backup,
     format_listing,
 )
-from supervisor.backups.snapshots import Snapshot, choose_expired
+from supervisor.backups.retention import choose_expired
+from supervisor.backups.snapshots import Snapshot
 from supervisor.features.projects.record import (
     Deployment,
     Member,

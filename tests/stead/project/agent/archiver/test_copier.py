@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from stead.project.agent.archiver.copier import Copier, Source
 from steadlib.errors import DeniedError, UnavailableError
-from supervisor.backups import programs
-from supervisor.backups.programs import DiskGuard
+from supervisor.backups import disk_guard
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.repository_server import CopyServer, format_authorization
 from supervisor.backups.restic import Repository
 
@@ -98,7 +98,7 @@ def test_copies_keep_their_ids_and_outlive_their_source(server, source, tmp_path
     copier = Copier(target, nullcontext)
 
     with monkeypatch.context() as patch:  # The disk has reached its reserve.
-        patch.setattr(programs, "compute_reserve", lambda size: size)
+        patch.setattr(disk_guard, "compute_reserve", lambda size: size)
         copier.poll(source, 7)
     assert copier.state.problem
     assert not list(Path(target.address).iterdir())
