@@ -1,13 +1,17 @@
 """Create a backup of a data set, test it, and remove the expired ones.
 
-A backup contains the application's data directory, unmodified, and the set's `copies`
-directory, which has this layout:
+A *data set* is the services that share one backup. A backup contains the application's data
+directory, unmodified, and the set's `copies` directory, which has this layout:
 
     settings.json   configuration, secrets and uploaded files of the application and its servers
     servers/KIND/   the dump of a whole database server
     sqlite/PATH     a consistent copy of each SQLite database in the data directory
 
 The stored settings and the stored backup state call warnings `notes` and errors `problems`.
+
+While PostgreSQL's write-ahead *log* is being archived, most scheduled backups omit its dump and get
+the NEEDS_LOG_TAG. Each restore or move begins a new *generation* of the data, and a later one has a
+higher number.
 """
 
 from __future__ import annotations
@@ -167,9 +171,10 @@ def check_and_expire(
             test_restore(subject, backup_repository, snapshots[-1].id)
     except SteadError as error:
         errors.append(error)
-    # If both have failed, the old backups may be the only ones that still restore.
-    # Without a test, a later run decides.
-    if len(errors) < (2 if may_test else 1):
+    # Expiry needs a passed check or a passed test. Without either, the old backups may be the only
+    # ones that still restore.
+    failures_that_block_expiry = 2 if may_test else 1
+    if len(errors) < failures_that_block_expiry:
         try:
             remove_expired(data, backup_repository, snapshots)
         except SteadError as error:

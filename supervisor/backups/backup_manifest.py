@@ -1,4 +1,7 @@
-"""The description that a backup has of itself, and the result of staging it."""
+"""The manifest of a backup, `settings.json`, in which the backup describes itself.
+
+To *stage* a backup is to download and load it next to the live data, before a restore.
+"""
 
 from typing import Any, Final
 

@@ -1,4 +1,8 @@
-"""The input of a backup and of its restore test."""
+"""The input of a backup and of its restore test.
+
+A *data set* is the services that share one backup, such as an application and its databases.
+PostgreSQL's *log* is its write-ahead log, which `archive` gives access to.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 A project's data set has its application's files and all of its database servers. In a fleet, each
 service is a data set of its own. The stored state calls the backup location `place`.
+
+A *place* is a string such as `s3://bucket/shop`, or HOST_PLACE for the backups on this host's disk.
 """
 
 from __future__ import annotations

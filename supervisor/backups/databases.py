@@ -1,4 +1,8 @@
-"""Locate the database servers included in backups and run their programs."""
+"""Locate the database servers included in backups and run their programs.
+
+A *kind* is a type of server, such as "postgresql". A service is *loaded* if this host's supervisor
+manages it, whether or not it is running.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 Every backup includes the set's `packages` directory. It holds hard links to the archives of the
 application, its servers and their dependencies, and the public keys that verify them. The files
 only change with a release, so restic neither reads nor stores them twice.
+
+A *data set* is the services that share one backup. With their packages in it, a restore needs no
+depot.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Find the moments to which an archive of PostgreSQL's log can restore, and what has expired.
+"""Find the moments to which an archive of PostgreSQL's write-ahead log can restore.
 
 A *chain* is an unbroken stream of the log from one server to one host. Its entries are base backups
 and *pieces*, which are runs of log segments. A piece is saved repeatedly while it grows. Its last
@@ -7,6 +7,7 @@ segment may be incomplete, so the next piece begins with that segment again.
 A new leader's chain *follows* that of the former leader: it begins with that chain's last segment.
 Until it has a base backup of its own, its moments are restored from those of the former chain.
 
+Each restore or move begins a new *generation* of the data, and a later one has a higher number.
 Times are Unix times by the database server's clock.
 """
 

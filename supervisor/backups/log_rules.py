@@ -1,6 +1,8 @@
 """Decide when an archiver saves PostgreSQL's log, takes a base backup or begins a new chain.
 
-log_catalog.py defines the terms. An LSN is a position in the log, in bytes.
+The *log* is the write-ahead log, and an LSN is a position in it, in bytes. A *receiver* streams it
+into a local *spool*, which is saved as a *piece* to a repository at a *place*. A *chain* is one
+unbroken stream. The *allowance* limits the size of the log that is not saved yet.
 """
 
 from __future__ import annotations
@@ -80,6 +82,11 @@ class Chain(Struct, frozen=True, kw_only=True):
         return reading.identity == self.identity and reading.mark.lsn >= seen.lsn
 
     def with_reading(self, reading: Reading) -> Chain:
+        """Advance `mark` to the latest position that the receiver is known to have reached.
+
+        On a busy server, the receiver always lags a little. The server's position is therefore kept
+        as `pending`, until a later reading shows that the receiver has passed it.
+        """
         if reading.received >= reading.mark.lsn:
             return replace(self, mark=reading.mark, pending=None)
         if self.pending is not None and reading.received >= self.pending.lsn:

@@ -2,6 +2,15 @@
 
 A source is a location as one host sees it. The freshest data wins, and of the sources that have it,
 one that needs no transfer.
+
+Each restore or move begins a new *generation* of the data, and a later one has a higher number. The
+*log* is PostgreSQL's archived write-ahead log, and a *recovery* is a base backup with the part of
+the log to replay onto it. A backup that `needs_log` has no dump of PostgreSQL.
+
+    Goal                  Files                         PostgreSQL
+    at = a moment         the last backup before it     the log up to that moment
+    at = LATEST, a move   the newest backup             the end of the log, if that is newer
+    otherwise             the named or newest backup    its dump, or else the log up to its time
 """
 
 from __future__ import annotations
@@ -20,8 +29,8 @@ from supervisor.backups.snapshots import Snapshot
 from supervisor.model.backups import generations
 from supervisor.model.backups.moments import LATEST, describe_moment
 
-# A host receives each commit at once, but the time that it notes can lag by two readings. A remote
-# location only has what was uploaded, so it gets no such credit.
+# A host receives each commit at once, but notes the time of the log's end only when it polls the
+# server, so its log can reach this much further. A remote location has only what was uploaded.
 UNRECORDED_LOG_S: Final = 20.0
 # An intact source replaces a damaged one unasked if it is at most this much older.
 FALLBACK_LOSS_MAX_S: Final = 60.0
@@ -52,8 +61,8 @@ class Goal(Struct, frozen=True, kw_only=True):
     """What the user has asked for, and what is known about the current data.
 
     `is_move` means that the data goes to another host, and `is_lost` that its host is unreachable.
-    If a restore began the current generation, it used `first_backup`. Only the hosts have the
-    whole `first_restore`.
+    If a restore began the current generation, `first_backup` is the ID of the backup that it used.
+    `first_restore` says how far it replayed the log, and is None unless a host remembers that.
     """
 
     service: str
@@ -117,6 +126,7 @@ def choose(sources: Sequence[Source], goal: Goal) -> Choice:
     backup_moment = backup.at if is_planned or backup.needs_log else backup.dumped_at
     if end and end.estimate_end(is_lost=goal.is_lost) > (backup.generation, backup_moment):
         return Choice(source=source, backup=backup, log=end)
+    # If the current generation has no backup yet, repeat the restore with which it began.
     first = goal.first_restore
     if not goal.backup_id and backup.generation < generation and first and first.moment:
         return approach_moment(sources, source, backup, first.moment, first.log_generation)
@@ -126,7 +136,10 @@ def choose(sources: Sequence[Source], goal: Goal) -> Choice:
 
 
 def list_binding(sources: Sequence[Source], goal: Goal) -> list[Source]:
-    """Return the copy that the backup must come from. For `latest`, it is one source among all."""
+    """Return the source given with `--from`, which the backup must then come from.
+
+    For `--at latest`, that source is one among all, so the result is empty.
+    """
     return [source for source in sources if source.is_named and goal.at != LATEST]
 
 
@@ -138,7 +151,8 @@ def may_be_outdated(
     if is_exact or not any(item.is_maintained and item.name in failed_names for item in sources):
         return False
     used = chosen.log.source if chosen.log else chosen.source
-    # With a remote location, the copy host only keeps the log up to date.
+    # The copy host is a second host that keeps the backups. If there is also a remote location,
+    # it keeps only the log up to date, so its files may be old.
     has_old_files = not chosen.source.is_remote and any(item.is_remote for item in sources)
     is_leftover = not used.is_maintained or (has_old_files and not chosen.source.is_named)
     return is_leftover or used.name in failed_names

@@ -70,6 +70,8 @@ def choose_expired(
 def _choose_recent(newest_first: Sequence[Snapshot], now_s: float) -> list[Snapshot]:
     """Return the backups that keep the last hours and days within reach of a restore."""
     recent = [snapshot for snapshot in newest_first if now_s - snapshot.at < KEEP_RECENT_S]
+    # Each slot keeps its newest backup. A slot is a generation, one of its intervals, or its last
+    # dump.
     slots: dict[tuple[float, ...], Snapshot] = {}
     for snapshot in recent:
         slots.setdefault((snapshot.generation,), snapshot)

@@ -1,4 +1,4 @@
-"""Order a project's backups and apply the retention policy.
+"""Identify and order the backups in a repository, which restic calls snapshots.
 
 Each new backup gets a sequence number one greater than the highest in its repository. The order
 therefore does not depend on the host's clock, which may have been wrong when the backup was made.
@@ -23,7 +23,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
     `sequence` is 0 for backups that predate sequence numbers. `writer` has the form HOST@TIME,
     which gives the host that made the backup and the time since which it has held the data.
-    `generation` is the generation of that data (see newest_backup.py).
+    `generation` rises with each restore or move of that data.
 
     `id` is the same in every repository. restic names a snapshot anew when it copies or tags it,
     and `stored_id` is then its name in this repository. A backup that `needs_log` has no dump of

@@ -4,8 +4,18 @@ Files are downloaded and verified. Each dump is loaded into a new, empty databas
 then compared with the dump and shut down. The result is a complete data directory for each service.
 Both real restores and the weekly restore test use this module.
 
-A `kind` is a type of database server, such as "postgresql". A backup's `copies` directory holds its
-settings and dumps. A `snapshot` is a backup's ID.
+A *data set* is the services that share one backup, such as `shop` and `shop-postgresql`. A `kind`
+is a type of database server, such as "postgresql". PostgreSQL's *log* is its archived write-ahead
+log (WAL). A backup contains these paths:
+
+    SAVED_DIR/copies/settings.json   the backup's manifest: its format, releases and secrets
+    SAVED_DIR/copies/servers/KIND/   the dump of a whole database server
+    SAVED_DIR/copies/sqlite/         consistent copies of the application's SQLite databases
+    SAVED_DIR/packages/              the *kept packages*, which were running at the time
+    (paths in the manifest)          the application's data directory, unmodified
+
+Format 1 has only each server's `app` database, in the file `copies/KIND`. Format 2 is shown above.
+Format 3 has no dump of PostgreSQL, whose data must come from the log.
 """
 
 from __future__ import annotations
@@ -49,9 +59,7 @@ from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.client.local_root import ROOT
 
-# The version of the backup format. Format 1 backups record no version and contain only the `app`
-# database of each server. Format 3 backups rely on PostgreSQL's log.
-BACKUP_FORMAT: Final = 3
+BACKUP_FORMAT: Final = 3  # The newest format that can be read. A format 1 backup records none.
 RESTORE_PURPOSE: Final = "restore"
 
 
@@ -62,6 +70,7 @@ class StagingArea:
     A backup stores numeric owners, which differ between hosts. The staged data is therefore given
     to the user of its service.
 
+    `purpose`, such as "restore" or "test", names the directories, so that both can exist at once.
     `saved_dir` is the data set's private directory as it was on the host that made the backup.
     `origin` is the project that made the backup, if that is another environment. PostgreSQL's data
     comes from `log` or from the backup `dump_snapshot`, if one of them is set.
@@ -104,7 +113,7 @@ class StagingArea:
     def stage(
         self,
         source: Repository,
-        snapshot: str,
+        backup_id: str,
         packages: Mapping[str, str] | None = None,
         *,
         isolate: bool | None = None,
@@ -115,15 +124,18 @@ class StagingArea:
         `packages` maps each service that will use the data to its package. If it is None, the
         backup is only tested, using the packages of the loaded services. `isolate` overrides the
         backup's isolation, which selects the users of services that are not loaded yet.
+
+        The result begins as the backup's manifest. The methods below read the manifest's fields,
+        and add their outcome: `version_changes`, `replayed_until` and `log_notes`.
         """
         downloads = self._begin()
-        copies_dir = self._download_copies(source, snapshot, downloads)
-        settings = _read_settings(copies_dir, snapshot)
-        if packages is None and settings.releases:  # A test also verifies the kept packages.
+        copies_dir = self._download_copies(source, backup_id, downloads)
+        staged = _read_manifest(copies_dir, backup_id)
+        if packages is None and staged.releases:  # A test also verifies the kept packages.
             kept = self.saved_dir / kept_packages.DIRECTORY
-            shutil.rmtree(source.download(snapshot, kept, downloads, DiskGuard(downloads)))
+            shutil.rmtree(source.download(backup_id, kept, downloads, DiskGuard(downloads)))
         if isolate is not None:
-            settings.is_isolated = isolate
+            staged.is_isolated = isolate
         # A format 1 backup has its dumps directly in the `copies` directory.
         kinds = [
             kind
@@ -133,11 +145,11 @@ class StagingArea:
             or (kind == "postgresql" and self.log is not None)
         ]
         if packages is not None:
-            self._check_servers_are_used(snapshot, kinds, packages)
-            if "postgresql" in settings.groups and "postgresql" not in kinds:
+            self._check_servers_are_used(backup_id, kinds, packages)
+            if "postgresql" in staged.groups and "postgresql" not in kinds:
                 cause = "needs PostgreSQL's log, which your version of Stead cannot replay"
-                raise FormatError(f"backup {snapshot}", cause, next="upgrade Stead")
-        differences = self._stage_files(source, snapshot, settings, copies_dir, packages)
+                raise FormatError(f"backup {backup_id}", cause, next="upgrade Stead")
+        differences = self._stage_files(source, backup_id, staged, copies_dir, packages)
         for kind in kinds:
             name = self.data.servers[kind]
             title = BACKING_SERVICES[kind].title
@@ -145,15 +157,15 @@ class StagingArea:
             package = databases.find_release(name, (packages or {}).get(name, ""))
             differences += [
                 f"{title}: {difference}"
-                for difference in self._load_server(kind, package, copies_dir, settings)
+                for difference in self._load_server(kind, package, copies_dir, staged)
             ]
         shutil.rmtree(downloads)
         # Older backups contain Redis's data directory instead of a dump.
-        if f"{self.origin or self.data.name}-redis" in settings.folders:
+        if f"{self.origin or self.data.name}-redis" in staged.folders:
             kinds.append("redis")
-        settings.kinds = kinds
-        settings.differences = differences
-        return settings
+        staged.kinds = kinds
+        staged.differences = differences
+        return staged
 
     def stage_log(self, package: InstalledPackage) -> StagedBackup:
         """Build PostgreSQL's data from `log` alone, for a data set that has nothing else."""
@@ -180,9 +192,9 @@ class StagingArea:
         shutil.rmtree(downloads)
         return differences
 
-    def _download_copies(self, source: Repository, snapshot: str, downloads: Path) -> Path:
+    def _download_copies(self, source: Repository, backup_id: str, downloads: Path) -> Path:
         saved_path = self.saved_dir / COPIES_DIR
-        copies_dir = source.download(snapshot, saved_path, downloads, DiskGuard(downloads))
+        copies_dir = source.download(backup_id, saved_path, downloads, DiskGuard(downloads))
         if self.log or self.dump_snapshot:
             shutil.rmtree(copies_dir / "servers/postgresql", ignore_errors=True)
         if self.dump_snapshot:
@@ -191,7 +203,7 @@ class StagingArea:
         return copies_dir
 
     def _check_servers_are_used(
-        self, snapshot: str, kinds: list[str], packages: Mapping[str, str]
+        self, backup_id: str, kinds: list[str], packages: Mapping[str, str]
     ) -> None:
         """Raise ConflictError if the backup has a database for which the project has no server."""
         for kind in kinds:
@@ -201,7 +213,7 @@ class StagingArea:
                     "use one"
                 )
                 raise ConflictError(
-                    f"backup {snapshot}",
+                    f"backup {backup_id}",
                     cause,
                     next="check out the commit that was deployed when the backup was created",
                 )
@@ -209,37 +221,41 @@ class StagingArea:
     def _stage_files(
         self,
         source: Repository,
-        snapshot: str,
-        settings: StagedBackup,
+        backup_id: str,
+        staged: StagedBackup,
         copies_dir: Path,
         packages: Mapping[str, str] | None,
     ) -> list[str]:
         """Download the saved data directories, and describe any SQLite databases that differ."""
         differences: list[str] = []
-        for saved_name, saved_path in settings.folders.items():
+        for saved_name, saved_path in staged.folders.items():
+            # A backup from another environment has that project's service names. For example, the
+            # saved `shop-redis` is staged as `shop-staging-redis`.
             name = self.data.name + saved_name.removeprefix(self.origin or self.data.name)
             if packages is not None and name not in packages:
                 continue
-            data = self._download_directory(source, snapshot, name, Path(saved_path))
+            data = self._download_directory(source, backup_id, name, Path(saved_path))
             if name == self.data.files_service:
-                differences += sqlite.restore_copies(copies_dir / "sqlite", data, settings.sqlite)
+                differences += sqlite.restore_copies(copies_dir / "sqlite", data, staged.sqlite)
             if packages is not None:
                 package = databases.find_package(name, packages[name])
-                account = databases.find_account(name, package, isolate=settings.is_isolated)
+                account = databases.find_account(name, package, isolate=staged.is_isolated)
                 chown_tree(data, account)
                 if name == self.data.servers.get("redis"):  # Older backups have no dump of Redis.
                     runner = databases.create_program_runner(
-                        name, package, data, DiskGuard(data), isolate=settings.is_isolated
+                        name, package, data, DiskGuard(data), isolate=staged.is_isolated
                     )
-                    settings.version_changes += major_versions.adopt_data(runner, package, data)
+                    staged.version_changes += major_versions.adopt_data(runner, package, data)
         return differences
 
     def _download_directory(
-        self, source: Repository, snapshot: str, name: str, saved_path: Path
+        self, source: Repository, backup_id: str, name: str, saved_path: Path
     ) -> Path:
         directory = self.data.locate(name)
         scratch = directory.make_scratch(self.purpose)
-        downloaded = source.download(snapshot, saved_path, scratch / "download", DiskGuard(scratch))
+        downloaded = source.download(
+            backup_id, saved_path, scratch / "download", DiskGuard(scratch)
+        )
         return downloaded.rename(self.get_staged_path(directory))
 
     def create_runner(
@@ -260,16 +276,17 @@ class StagingArea:
         )
 
     def _load_server(
-        self, kind: str, package: InstalledPackage, copies_dir: Path, settings: StagedBackup
+        self, kind: str, package: InstalledPackage, copies_dir: Path, staged: StagedBackup
     ) -> list[str]:
         """Build a new, staged database server, and return the differences."""
         directory = self.data.locate(self.data.servers[kind])
-        runner = self.create_runner(directory, package, isolate=settings.is_isolated)
+        runner = self.create_runner(directory, package, isolate=staged.is_isolated)
         if kind == "postgresql" and self.log is not None:
-            differences = self._replay_log(runner, package, copies_dir, settings)
+            differences = self._replay_log(runner, package, copies_dir, staged)
         else:
-            differences = self._load_dump(kind, runner, package, copies_dir, settings)
+            differences = self._load_dump(kind, runner, package, copies_dir, staged)
         if kind == "postgresql" and self.origin:
+            # A copy in another environment must not use the original's subscriptions or archive.
             postgresql_detach.detach(runner, directory.path, copies_dir)
         return differences
 
@@ -278,31 +295,33 @@ class StagingArea:
         runner: ProgramRunner,
         package: InstalledPackage,
         copies_dir: Path,
-        settings: StagedBackup,
+        staged: StagedBackup,
     ) -> list[str]:
         """Replay the log. If `package` cannot open the result, dump that and load the dump."""
         assert self.log is not None
         repository, recovery = self.log
         try:
-            writer = _find_writer(recovery.release, settings.releases.get("postgresql"), package)
+            writer = _find_writer(recovery.release, staged.releases.get("postgresql"), package)
             replayer = databases.create_program_runner(
-                runner.service, writer, runner.directory, runner.guard, isolate=settings.is_isolated
+                runner.service, writer, runner.directory, runner.guard, isolate=staged.is_isolated
             )
             replayed = replay(replayer, repository, recovery)
         except SteadError as error:
             error.data["is_log"] = True  # The client can try another copy of the log.
             raise
-        settings.replayed_until, settings.log_notes = replayed.at, replayed.notes
+        staged.replayed_until, staged.log_notes = replayed.at, replayed.notes
+        # Only the major version that has written the log can replay it. `package` may be a later
+        # one.
         if opens_data(ROOT, package.ident, runner.directory):
             return replayed.differences
         dump = copies_dir / "servers/postgresql"
         dump.mkdir(parents=True)
         with postgresql.serve_privately(replayer):
-            settings.log_notes += postgresql.dump(replayer, dump)
+            staged.log_notes += postgresql.dump(replayer, dump)
         settings_file = f"{postgresql.DATA_SUBDIRECTORY}/{postgresql.SETTINGS_FILE}"
         runner.run("cat", settings_file, target=dump / postgresql.SETTINGS_FILE)
         runner.run("rm", "-r", postgresql.DATA_SUBDIRECTORY)
-        differences = self._load_dump("postgresql", runner, package, copies_dir, settings)
+        differences = self._load_dump("postgresql", runner, package, copies_dir, staged)
         return replayed.differences + differences
 
     def _load_dump(
@@ -311,7 +330,7 @@ class StagingArea:
         runner: ProgramRunner,
         package: InstalledPackage,
         copies_dir: Path,
-        settings: StagedBackup,
+        staged: StagedBackup,
     ) -> list[str]:
         directory = self.data.locate(runner.service)
         server, dump = databases.SERVERS[kind], copies_dir / "servers" / kind
@@ -326,7 +345,8 @@ class StagingArea:
                 runner, copies_dir / kind, BACKING_SERVICES[kind].account, dump
             )
         differences += server.load(runner, dump, compare=is_whole_server)
-        settings.version_changes += major_versions.adopt_data(runner, package, dump)
+        # The package refuses data from another version until that data is marked as its own.
+        staged.version_changes += major_versions.adopt_data(runner, package, dump)
         shutil.rmtree(dump)
         return differences
 
@@ -361,13 +381,13 @@ def _find_writer(logged: str, saved: str | None, package: InstalledPackage) -> I
     )
 
 
-def _read_settings(copies_dir: Path, snapshot: str) -> StagedBackup:
+def _read_manifest(copies_dir: Path, backup_id: str) -> StagedBackup:
     """Read a backup's settings, or raise FormatError if its format is too new."""
     stored = json.loads((copies_dir / "settings.json").read_bytes())
     if stored.get("format", 1) > BACKUP_FORMAT:
         raise FormatError(
-            f"backup {snapshot}",
+            f"backup {backup_id}",
             "was made by a newer version of Stead",
             next="upgrade Stead to the version that created the backup",
         )
-    return from_plain(stored, StagedBackup, thing=f"backup {snapshot}")
+    return from_plain(stored, StagedBackup, thing=f"backup {backup_id}")

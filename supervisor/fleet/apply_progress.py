@@ -1,6 +1,8 @@
 """Describe the progress of a revision for a waiting command, with one event for each group.
 
-A group's *findings* are what keeps it from matching the file (see drift.py).
+An event is one line of progress, such as `web` with 1 of 3 hosts finished. A group's *findings* are
+what keeps it from matching the file, most important first. Its *step* is the rollout that applies
+the edit to it, and begins once the steps of all earlier *stages* have passed.
 """
 
 from __future__ import annotations

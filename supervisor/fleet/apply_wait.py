@@ -4,7 +4,7 @@ The wait only observes. The hosts carry out the change, and undo it, whether or 
 
 Each remaining difference is a *finding*. The kind of the most important one, and how long that kind
 has lasted, decide whether the wait goes on. The wait also ends if another revision replaces this
-one. The verdict then decides whether the fleet also works.
+one. Whether the fleet also works is checked afterwards, by a separate request.
 """
 
 from __future__ import annotations

@@ -13,6 +13,8 @@ declaration, a rollout or a spec changes, and polls while a service is pending.
   is unreadable, the converger changes nothing and reports the problem.
 - A *rejection* is a host's report that a new spec has failed. Only a declaration that Stead 0.4.0
   has written, in format 1, has them.
+
+A *fact* is a record that a host publishes about itself in the ring. This host's report is one.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Give the ring's members the token with which they download from the depot that Stead runs.
 
-`stead apply` stores a read-only token on the depot's host, which publishes it as a fact. The ring
-is encrypted, so every member gets the token, however it has joined, and nobody else does.
+`stead apply` stores a read-only token on the depot's host, which publishes it in the ring. The
+ring is encrypted, so every member gets the token, however it has joined, and nobody else does.
 """
 
 from __future__ import annotations

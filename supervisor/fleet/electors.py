@@ -12,6 +12,10 @@ This module reads the ring and writes the electorates. core/elector_rules.py mak
   is how a manual `stead lease electorate` is recognized.
 - Electors that the hosts choose themselves depend on each host's view. Such a choice must stay the
   same for CHOICE_S, and the cloud must then list no instance that the writer does not reach.
+
+An *electorate* is the stored set of hosts, the *electors*, that vote on a group's leader. A service
+on two hosts gets a *third voter*, chosen among the *spares*, the hosts that do not run it. On AWS,
+electors are chosen among the instances that have *proved* their role by signing with its key.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ class WantedGroup(Struct, frozen=True, kw_only=True):
     config: str
     scope: ConfigScope
     interim_configs: tuple[str, ...] = ()  # What it gets in the rounds before `config`.
-    is_hurried: bool = False
+    is_hurried: bool = False  # Whether requests fail until it has a new shared secret.
 
     @property
     def group(self) -> ServiceGroup:

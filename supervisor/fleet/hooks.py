@@ -4,7 +4,7 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
 
     Converger        loads and unloads the services of this host's roles
     DepotToken       shares the token for the depot that Stead runs
-    DataKeeper       guards, moves and backs up their data
+    DataKeeper       guards, moves and backs up the services' data
     FleetElectors    changes the hosts that elect each group's leader
     ChangeDriver     starts and undoes the rollouts for an edit of the file
     Publisher        holds the configurations that `stead apply` is about to publish

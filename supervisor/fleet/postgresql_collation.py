@@ -1,4 +1,9 @@
-"""Read which collation library a release of PostgreSQL uses, without installing the release."""
+"""Read which collation library a release of PostgreSQL uses, without installing the release.
+
+The library decides the order of text in indexes, so data that was written with another one needs a
+reindex. A package records its library in COLLATION_FILE. The *trial* depots verify the download
+with the keys of the fleet file, which this host does not trust yet.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""Reboot this host during the fleet's window if its system needs that (core/reboot_rules.py)."""
+"""Reboot this host during the fleet's window if its system needs that, one host at a time.
+
+The host announces each stage in a *fact*, its own record in the ring:
+
+1. It is *due* if it needs a reboot, has not had one in this window, and no service would go down.
+2. It *queues* until all other hosts are healthy and none is ahead (core/reboot_rules.py).
+3. Its *departure* waits until each of its groups can spare it.
+4. It stores the ID of its present boot as `rebooted_from`, and reboots. It clears that field once
+its services are healthy again, and the other hosts *await* it until then.
+
+A *symptom* reports a host that does not return, and becomes an incident.
+"""
 
 from __future__ import annotations
 
@@ -117,6 +128,7 @@ class Rebooter(SymptomSource):
         return not reason
 
     def _explain_exclusion(self, declaration: Declaration) -> str:
+        """Return why this host must not reboot unattended, or ""."""
         host, single = self._host, []
         for name, service in host.services.items():
             group = service.spec.service_group
@@ -124,6 +136,7 @@ class Rebooter(SymptomSource):
                 return freeze
             if service.spec.should_run and not service.spec.is_job and self._is_only_copy(service):
                 single.append(name)
+        # A group also goes down if it cannot keep a leader without this host's vote.
         single += [
             group.service
             for group, elector in host.leases.local_electors.items()
@@ -235,6 +248,8 @@ class Rebooter(SymptomSource):
             is_expected = member_id in listed or (
                 is_open and member_id not in declaration.former_hosts
             )
+            # A live host is awaited while it says that it reboots, and a silent one while it is
+            # expected back.
             if not (member_id in rebooting if is_live else is_expected):
                 del self._awaited[member_id]
 

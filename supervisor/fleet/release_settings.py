@@ -1,4 +1,9 @@
-"""What a release's package says about its configuration: its defaults, its schema and its ports."""
+"""What a release's package says about its configuration: its defaults, its schema and its ports.
+
+`stead apply` checks each *draft*, a group as the fleet file would leave it, against the release.
+The resulting *verdict* has the converted configuration, and what the plan warns about, such as
+typos.
+"""
 
 from __future__ import annotations
 

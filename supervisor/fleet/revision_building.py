@@ -14,6 +14,9 @@ specs are in no version, so the revision records them, as a group may still run 
 A step's *base* is the state to which its group returns if the change fails. A group's *good* state
 is the result of its last finished rollout, and its *scope* is the set of configuration keys that
 the file owns.
+
+A group gets several *rounds* of steps if it needs interim configurations, as when a server first
+accepts a second password and later drops the old one.
 """
 
 from __future__ import annotations

@@ -2,7 +2,12 @@
 
 With `--role-key URL`, the hosts of a role share a key pair. The object store lets only them read
 `URL.key` and write `URL.pub`. The key is a reader of the role's secrets like any host, so the
-snapshot needs no decrypted values. Each host proves that it has the key by signing its own one.
+snapshot needs no decrypted values. A host proves that it has the role's key by signing its own
+public key with it.
+
+The *snapshot* is the copy of the ring's state in the object store, from which new hosts rebuild it.
+A *reader* is a public key for which a secret is encrypted. An *admitted* reader was added because
+of its role, and not by an operator.
 """
 
 from __future__ import annotations

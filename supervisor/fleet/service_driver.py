@@ -9,6 +9,11 @@ A service is *assigned* if the host has one of its roles. The memory names a rev
 assigned it, and only a revision with that one in its *ancestry*, the revisions that it builds on,
 can unload it. A group *awaits a step* while the rollout that decides its first state has yet to
 begin.
+
+A *successor* takes the ports or the data of a service that the file has removed, and that service
+*gives way* to it. Before an unload, the *departure* waits until the group can spare this member,
+and the *withdrawal* until its clients have left. A service's `released` lists the releases whose
+release hook has run, so that a service which returns does not repeat its migrations.
 """
 
 from __future__ import annotations

@@ -15,6 +15,13 @@ the hosts of a group with a leader, whose members cannot start without each othe
 A new service that only has the package or a domain of a removed one is a successor too, but the two
 run *side by side*. Neither gives way, and the hosts take no turns. After a failure it is withdrawn
 as well, once its clients have returned, so that its workers take no more of the queued tasks.
+
+A *change* applies one edit of the fleet file, with a *step*, a rollout, for each affected group. A
+removed service is *retained* until all steps have succeeded.
+
+For example, the file renames `shop` to `store`. `store` is then *incoming* and `shop` *outgoing*.
+After a failure, `shop` is incoming, and `store` is outgoing and withdrawn, which means unloaded.
+`assigned` has the services that this host should run.
 """
 
 from __future__ import annotations

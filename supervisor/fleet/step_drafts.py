@@ -14,6 +14,9 @@ another group, because the file has changed its `group`, version 0 means its sta
 
 The step's *direction* says whether it adds, updates, reverts or stops the service. The order of the
 steps follows from their directions and binds, and replaces the stage 0 of a draft.
+
+A group gets further steps, one in each later *round*, if it needs interim configurations, as when a
+server first accepts a second password and then drops the old one.
 """
 
 from __future__ import annotations
@@ -186,6 +189,7 @@ class StepPreparation:
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
             enters_group=self.enters_group or (self._inherits_base() and self._entered_group()),
+            # A hurried step barely waits for healthy members, so it must keep release and spec.
             is_hurried=self._wanted.is_hurried and keeps_release and self._keeps_spec(),
             servers=servers if has_hosts else (),
             newest_version=self._host.group_configs.current_version(self._group),

@@ -3,20 +3,29 @@
 A *change* applies one edit of the fleet file, and has a *step* for each affected group. The step
 is an ordinary rollout, whose *mark* records the step's state. Later rollouts inherit the mark.
 
-For example, an edit takes `web` from release A, the step's *base*, to release B. `begin` opens a
-rollout from A to B, which is RUNNING and then DONE. If the step of another group fails, `undo`
-opens a second rollout from B to A, which is RETURNING and then RETURNED.
+For example, an edit takes `web` from release A to release B. `begin` opens a rollout from A to B,
+which is RUNNING and then DONE. If the step of another group fails, `undo` opens a second rollout
+from B to A, which is RETURNING and then RETURNED.
 
     State       Meaning                                          On success   On failure
     RUNNING     The members restart in turns with the target.    DONE         FAILED
     STARTING    No member has to restart, as in a new service,   DONE         FAILED
                 a job or a stop. The target applies at once.
-    RETURNING   The members restart in turns with the base.      RETURNED     STAYS (on B)
+    RETURNING   The members restart in turns with A again.       RETURNED     STAYS (on B)
 
 A rollout's result ends RUNNING and RETURNING. A host that sees how the start went ends STARTING.
 
-A target is a release and a version of the group's configuration, which includes the service's spec.
-The group's *good* release is the one that it runs, or would return to if its open rollout failed.
+A `RolloutTarget` is a release and a version of the group's configuration, which includes the
+service's spec. A rollout is *open* until it has a result. In the example, these names mean:
+
+    Name                  Meaning                                      A to B   B to A
+    step.base_*           The group before the edit.                   A        A
+    target                Where the rollout takes the group.           B        A
+    fallback              Where it rolls back to (`Rollout.base`).     A        B
+    good_release          What has last worked, and gives `fallback`.  A        B
+
+Several hosts may write for one step at once. Each write names the stored rollout that it replaces,
+so a host that has missed another's write gets an error, and decides again.
 """
 
 from __future__ import annotations
@@ -47,7 +56,9 @@ from supervisor.service.data.database_releases import is_refusing_data
 
 # Loading the dump of a large database can take many hours.
 CONVERSION_DEADLINE_S: Final = 2 * 86_400.0
-# In a hurried step, this catches a member that exits right after its start.
+# A step is *hurried* if it changes a shared secret whose old and new values cannot both work, so
+# requests fail until it is done. Each restarted member then has to stay healthy only this long,
+# which still catches one that exits right after its start.
 HURRIED_TRIAL_S: Final = 2.0
 
 
@@ -78,18 +89,19 @@ class StepRollouts:
 
         # 1. The group already has the target, and only has to show that it works.
         is_at_rest = stored is not None and is_marked and not stored.open
+        # `desired` is the outcome of a finished rollout: its target, or else its fallback.
         if stored and is_at_rest and target == replace(stored.desired, release=good_release):
             await self.record(StepState.STARTING)
             return
 
-        # 2. No member has to restart. A new group may have members from a concurrent writer, but
-        # it has no earlier state to roll back to, so it gets no open rollout either.
+        # 2. No member has to restart, or the group is new. Another host may just have started a
+        # new group's first members, but there is no earlier state to which they could roll back.
         is_new_group = step.is_addition and not is_marked
         if is_new_group or not self._needs_turns(spec):
             await self._set_target_at_once(target, spec, good_release)
             return
 
-        # 3. An open rollout already has this target, so the step adopts it.
+        # 3. An open rollout is moving toward this target, not rolling back, so the step adopts it.
         if stored is not None and self._host.rollouts.get_active_target(self._group) == target:
             mark = self._build_mark(StepState.RUNNING)
             await self._write(replace(stored, mark=mark, policy=self._choose_policy(spec)))
@@ -105,7 +117,7 @@ class StepRollouts:
         self._require_permission(spec)
         finished = self._build_finished(target, spec, StepState.STARTING)
         if spec is not None and spec.is_job and good_release and not step.is_addition:
-            # A revert finds the job's earlier release in this base.
+            # Recording the earlier release as the fallback lets a revert of the edit find it.
             finished = replace(finished, base=_build_target(good_release, step.base_config))
         await self._write(finished)
 
@@ -136,8 +148,8 @@ class StepRollouts:
         if not step.is_addition:
             return self._find_kept_release(spec, good_release)
         if spec is not None and good_release is not None:
-            # The group to add already has a release. That may come from a concurrent apply, so the
-            # members must not keep it.
+            # A new group should have no release yet. This one may be from a concurrent apply that
+            # the ring has dropped, so the spec's ident decides.
             return await self._look_up_release(spec, str(spec.ident))
         return None
 
@@ -146,12 +158,13 @@ class StepRollouts:
     ) -> Ident | None:
         """Return the group's present release, or None if it is unknown or does not fit the spec."""
         step = self._step
-        active = self._host.rollouts.get_active_target(self._group)
-        release = (active.release if active is not None else None) or good_release
+        open_target = self._host.rollouts.get_active_target(self._group)
+        release = (open_target.release if open_target is not None else None) or good_release
         current = self._view.states.get_current_config(self._group)
-        # `is_declared` means that an apply has stored the version. If two applies race, the ring
-        # keeps only one, but the other one's rollout may already have begun. The group must not
-        # keep the release of that lost apply.
+        # Suppose that two users apply at once: one updates the release to B, and the other only
+        # edits a setting. The ring keeps the second apply, this step, but the rollout to B has
+        # begun. The group then has a version that an apply has stored (`is_declared`) and that this
+        # step does not know. It must get the release from before both applies, not B.
         own_versions = (step.base_config, step.config)
         is_from_other_apply = current.is_declared and current.id not in own_versions
         if is_from_other_apply and step.base_release is not None:
@@ -188,14 +201,14 @@ class StepRollouts:
     # --- Returning
 
     async def undo(self, cause: str, progress: StepProgress) -> None:
-        """Return the group to the step's base, with a new rollout.
+        """Return the group to its state before the edit, with a new rollout.
 
         `cause` is why the change has failed. The mark keeps the step's own failure, if it has one.
         """
         step, host = self._step, self._host
         spec = self._read_spec(step.base_config)
         good_release = self._find_good_release()
-        # A step `is_ahead` if an unfinished earlier edit had already taken the group off its base.
+        # A step `is_ahead` if an unfinished earlier edit had already changed the group.
         changes_release = step.release is not None or step.is_ahead
         release = good_release
         if changes_release and step.base_release is not None:
@@ -271,8 +284,9 @@ class StepRollouts:
 
     def _read_config_id(self, state: RolloutTarget) -> ConfigId:
         """Return the ID of a state's configuration. Raise NotFoundError if this host lacks it."""
-        # Version 0 means no configuration. For a service that has come here from another
-        # group, it stands for the state in that group, which cannot be looked up under this one.
+        # Version 0 means no configuration. If the file has moved `web` from `web.blue` to
+        # `web.green`, then `former_groups` has `web.green`. Its version 0 means "still as in
+        # `web.blue`", which is not stored under `web.green`, so there is nothing to wait for.
         if state.config == 0 and self._step.group in self._view.content.former_groups:
             return ConfigId(0)
         if (config := self._view.states.find_config(self._group, state)) is None:
@@ -332,7 +346,7 @@ class StepRollouts:
             is_cancelled=is_cancelled,
         )
 
-    def _describe_origin(self) -> tuple[str, str]:
+    def _describe_authorship(self) -> tuple[str, str]:
         """Return the author and the reason of the step's rollouts."""
         revision = self._change.revision
         entry = next(
@@ -358,7 +372,7 @@ class StepRollouts:
             members = host.rollouts.view(group)
             rollback = predict_rollback_result(rollback, members, wall_s=clock.wall())
         is_from_channel = spec is not None and not spec.ident.is_full and state is StepState.RUNNING
-        author, reason = self._describe_origin()
+        author, reason = self._describe_authorship()
         proposal = host.proposer.build_proposal(
             group,
             target,
@@ -382,7 +396,7 @@ class StepRollouts:
         """Build a rollout that has already succeeded, so that `target` applies at once."""
         stored = self._stored
         quarantine = stored.quarantine if stored is not None else ()
-        author, reason = self._describe_origin()
+        author, reason = self._describe_authorship()
         return Rollout(
             group=self._group,
             id=self._step.id,

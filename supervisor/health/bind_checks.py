@@ -3,6 +3,10 @@
 A client connects to the ports that its bind requires, and the reverse proxy to the port of each
 site. A connection that has succeeded is not repeated in the background, because servers such as
 MySQL block a host that keeps connecting without logging in.
+
+A *finding* is a problem that a check has found: FAILED if it is certain, or UNREACHABLE if the
+check cannot tell. Its `host` stays empty, because the report already names the host. An *idle* port
+is one that a server exports, but does not use for TCP.
 """
 
 from __future__ import annotations
@@ -46,6 +50,7 @@ class BindChecks:
         if not servers:
             text = f"{group} has no member that serves"
             return [Finding(Kind.UNREACHABLE, text, "", "stead fleet status")]
+        # Without a bind, `client` is the reverse proxy, and `group` is one of its sites.
         is_bound = any(bind.group == group for bind in client.spec.binds)
         targets = []
         for server in servers[:SERVERS_MAX]:

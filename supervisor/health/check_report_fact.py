@@ -1,4 +1,8 @@
-"""Encode and read the fact in which a host publishes the results of its checks."""
+"""Encode and read the fact in which a host publishes the results of its checks.
+
+A *fact* is a ring record of limited size that a host writes about itself. The report has the
+*findings* of the checks that have failed, and the requirements that have `passed`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Find the releases that a fleet's depot lacks. A new host could not install them.
 
 `stead apply` asks for them so that it can upload them again. The fleet's verdict needs them too.
+
+The *depot* serves the packages. A group's *good* release is the one with which a new member starts.
+A service has its *own source* if its spec names another depot or a channel.
 """
 
 from __future__ import annotations

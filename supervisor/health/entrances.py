@@ -1,6 +1,9 @@
 """List the domains and the published ports at which visitors must be able to reach a fleet.
 
 No host can test its own firewall or the public DNS, so a command visits these from its machine.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. An unmet one has an
+`Observation` as its result. An *idle* port is one that a service does not use for TCP.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Gather the evidence for a verdict from this host's copy of the ring's state."""
+"""Gather the evidence for a verdict from this host's copy of the ring's state.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. A *finding* is a
+difference from the file, a *symptom* is a present failure, and a *report* has the results of one
+host's own checks.
+"""
 
 from __future__ import annotations
 

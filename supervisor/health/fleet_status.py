@@ -1,4 +1,9 @@
-"""Build the status that commands and pages show from the verdict."""
+"""Build the status that commands and pages show from the verdict.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. A *problem* is a root
+cause with its effects. The *entrances* are the domains and ports that the command then visits from
+outside.
+"""
 
 from __future__ import annotations
 

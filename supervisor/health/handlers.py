@@ -2,6 +2,9 @@
 
 GetFleetStatus uses the results of the hosts' latest checks. CheckFleetStatus first has every host
 test its services and sites.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. CheckFleet is the
+same check for the command of Stead 0.5.0, which expects a list of findings.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Check on which addresses the services listen. Their own probes connect over loopback."""
+"""Check on which addresses the services listen. Their own probes connect over loopback.
+
+A service can therefore pass its health check, although its clients cannot connect. A port is
+*exported* if binds receive it, and *published* if the spec's `publish` opens it to other networks.
+"""
 
 from __future__ import annotations
 

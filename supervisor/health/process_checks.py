@@ -1,4 +1,7 @@
-"""Check the workers, jobs and hooks of a service whose main process serves."""
+"""Check the workers, jobs and hooks of a service whose main process serves.
+
+Each problem is a *finding*. A *row* is the service's entry in `stead svc status`.
+"""
 
 from __future__ import annotations
 

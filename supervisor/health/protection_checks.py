@@ -1,4 +1,8 @@
-"""Check that the declared isolation, limits, closed ports and private network are in force."""
+"""Check that the declared isolation, limits, closed ports and private network are in force.
+
+Each function yields a *finding*, with a remedy, for each protection that is missing on this host.
+The *tunnel* is the service that carries the private network between the hosts.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,9 @@ yields a *finding* for each problem, and passes if it yields none, or only notic
     PENDING       Something is starting or stopping.
     UNREACHABLE   The test cannot be made now.
     NOTICE        This is about the past, and contradicts no requirement.
+
+A *requirement* is one thing that the fleet file demands, such as "shop can connect to postgresql",
+and its `need` is its kind. Disks, memory and the clock are watched in symptoms/ instead.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
 from supervisor.service.instance import Service
 
-FINDINGS_MAX: Final = 12  # The most important ones must fit into one fact.
+FINDINGS_MAX: Final = 12  # The most important ones must fit into one ring record.
 
 
 class HostChecks:

@@ -1,4 +1,9 @@
-"""Check a domain's certificate, and request its page through this host's reverse proxy."""
+"""Check a domain's certificate, and request its page through this host's reverse proxy.
+
+A *site* is a service with domains. Each problem is a *finding*: FAILED if visitors get an error,
+BLOCKED if a certificate probably needs an operator, or PENDING while one is being ordered. A
+certificate's *request* is the ring's record that asks for it, and exists before the certificate.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Apply the fleet's verdict to the symptoms from which incidents and alerts are made."""
+"""Apply the fleet's verdict to the symptoms from which incidents and alerts are made.
+
+A *symptom* is a present failure. The *verdict* says for each *requirement* of the fleet file
+whether it is met. It adds symptoms for the unmet ones, and says which symptom is the cause of
+which.
+"""
 
 from __future__ import annotations
 

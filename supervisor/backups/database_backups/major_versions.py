@@ -1,4 +1,8 @@
-"""Relate restored data to the version of the server that has loaded it."""
+"""Mark restored data as belonging to the major version of the server that has loaded it.
+
+The database packages refuse to start with data from another version or collation library. After a
+restore, the data is known to fit, so this module writes the marker files that their hooks look for.
+"""
 
 from __future__ import annotations
 

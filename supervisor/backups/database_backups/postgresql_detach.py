@@ -1,4 +1,9 @@
-"""Detach a staged PostgreSQL server from the environment in which its data was saved."""
+"""Detach a staged PostgreSQL server from the environment in which its data was saved.
+
+For example, a backup of production is loaded into a new, *staged* server for a test environment.
+That server must not take part in production's replication. The *live* server is the one that it is
+about to replace, and *added files* are those that an operator has put into a data directory.
+"""
 
 from __future__ import annotations
 

@@ -77,7 +77,8 @@ def start_snapshot(runner: ProgramRunner, client: Sequence[str]) -> bool:
 def dump_offline(runner: ProgramRunner, target: Path) -> None:
     """Write all acknowledged writes to `target`, without the help of the server.
 
-    The last snapshot has them, unless a durable server still runs or has lost its power.
+    The last snapshot has them, unless a *durable* server, which has an append-only file, still runs
+    or has lost its power. Only such a server has a symlink as its SNAPSHOT_FILE.
     """
     if (
         not (runner.directory / PID_FILE).exists()
@@ -130,7 +131,7 @@ def count_permanent_keys(info: Mapping[str, str]) -> dict[str, int]:
 
 
 def load(runner: ProgramRunner, source: Path, *, compare: bool) -> list[str]:
-    """Load a dump into a new server in `tools.directory`, and return any differences from it."""
+    """Load a dump into a new server in `runner.directory`, and return any differences from it."""
     if not (source / SNAPSHOT_FILE).exists():
         return []
     runner.run("sh", "-c", f"cat > {SNAPSHOT_FILE}", source=source / SNAPSHOT_FILE)

@@ -1,4 +1,9 @@
-"""What the log archive needs from its host."""
+"""Give the archiver of PostgreSQL's write-ahead log its files, its login and its repositories.
+
+The archiver streams the log into a local *spool*, and saves that to a restic repository at a
+*place*, a backup location. The spool's *chain* records its progress. Projects and fleets each have
+a subclass, which knows the *generation* of the data, a number that rises with each restore.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,16 @@
 
 Streaming, saving, base backups and retention fail and retry independently. For example, the spool
 is still saved while the server is down.
+
+    server --receiver (pg_receivewal)--> spool (a local directory) --save--> repository at a *place*
+    server --base backup (pg_basebackup)-----------------------------------> the same repository
+
+- The *log* is the write-ahead log. A *piece* is a run of its segments, saved again as it grows.
+- A *chain* is an unbroken stream of the log. A gap, another server or place, or a new *generation*
+  of the data after a restore begins another chain, which needs its own base backup.
+- A chain's `mark` is the position (LSN) and time up to which the spool has the log, `pending` is
+  one that the receiver has yet to reach, and `saved` is how far the repository has it.
+- *Garbage* is data that a failed transfer has left in the repository.
 """
 
 from __future__ import annotations
@@ -65,7 +75,7 @@ class Pace(Struct, frozen=True):
 DEFAULT_PACE: Final = Pace()
 
 
-class Duty(Struct):
+class RetriedTask(Struct):
     """A recurring task, which backs off exponentially while it fails."""
 
     retry_s: float
@@ -113,10 +123,10 @@ class Archiver:
         self._receiver_failures = 0
         self._is_receiving = self._has_garbage = self._lacks_room = False
         self._clock_offset_s: float | None = None  # How far this host is ahead of the server.
-        self._streaming = Duty(POLL_S / 2, pace.reading_s / 2)
-        self._saving = Duty(POLL_S, pace.save_s)
-        self._base_backups = Duty(pace.reading_s, BASE_RETRY_MAX_S)
-        self._retention = Duty(pace.save_s, BASE_RETRY_MAX_S)
+        self._streaming = RetriedTask(POLL_S / 2, pace.reading_s / 2)
+        self._saving = RetriedTask(POLL_S, pace.save_s)
+        self._base_backups = RetriedTask(pace.reading_s, BASE_RETRY_MAX_S)
+        self._retention = RetriedTask(pace.save_s, BASE_RETRY_MAX_S)
 
     def run(self, stop: threading.Event) -> None:
         self._stop = stop
@@ -157,13 +167,13 @@ class Archiver:
     def _step(self) -> None:
         with self._streaming.attempt():
             self._stream()
-        for duty, action in (
+        for task, action in (
             (self._base_backups, self._finish_base),
             (self._saving, self._save),
             (self._retention, self._expire),
             (self._base_backups, self._start_base),
         ):
-            with duty.attempt():
+            with task.attempt():
                 if (chain := self._spool.read_chain()) is not None:
                     action(chain)
         self._write_state()
@@ -257,7 +267,8 @@ class Archiver:
         self._receiver = self._base = None
 
     def _save(self, chain: Chain) -> None:
-        """Save the spool. In the default location, the log is no safer than in the spool."""
+        """Save the spool if that is due, or if its piece is full."""
+        # The default location is on this host's disk, where the log is no safer than in the spool.
         is_behind = (chain.pending or chain.mark).lsn != chain.saved.lsn or not self._is_receiving
         is_wanted = chain.place != DEFAULT_LOCATION and chain.is_restorable and is_behind
         is_due = self._saving.is_due and (is_wanted or self._saving.failures)
@@ -295,6 +306,7 @@ class Archiver:
 
     def _expire(self, chain: Chain) -> None:
         """Apply the retention policy, and ask for a base backup if the chain has lost its own."""
+        # A full disk can stop the receiver, so expiry runs early once, after its repeated failures.
         is_stalled = not self._is_receiving and self._streaming.failures == RECEIVER_FAILURES_MAX
         if self._base is not None or not (self._retention.is_due or is_stalled):
             return
@@ -344,12 +356,12 @@ class Archiver:
             protected = chain.find_protected_time(counts_spool=counts_spool)
             if protected and self._clock_offset_s is not None:
                 state = replace(state, until=protected + self._clock_offset_s)
-        duties = (self._saving, self._streaming, self._base_backups, self._retention)
+        tasks = (self._saving, self._streaming, self._base_backups, self._retention)
         self._state = replace(
             state,
             updated=clock.wall(),
             is_saving_base=self._base is not None,
-            problem=next((duty.problem for duty in duties if duty.problem), ""),
+            problem=next((task.problem for task in tasks if task.problem), ""),
         )
         with suppress(SteadError, OSError):  # An outdated state is reported too.
             content = msgspec.json.encode(self._state)

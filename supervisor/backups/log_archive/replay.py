@@ -1,4 +1,9 @@
-"""Build a PostgreSQL data directory from a base backup and the archived log, and verify it."""
+"""Build a PostgreSQL data directory from a base backup and the archived log, and verify it.
+
+The *log* is the write-ahead log, and an LSN is a position in it. A `Recovery` has the base backup,
+the *pieces* (runs of log segments) to replay, and the moment `at` to stop at, or None for the end.
+Each promotion of a new leader begins another *chain* of pieces, on a new timeline.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,10 @@ and then its entry, which is only saved if pg_basebackup has succeeded. Adding t
 an exclusive lock, which the stale lock of a lost host can block.
 
 The methods that take an exclusive lock have a `guard`, which can stop them (see cleanup_locks.py).
+
+The *log* is PostgreSQL's write-ahead log. A *piece* is a run of its segments, which is saved again
+as it grows, until its *final* version. Each restore or move begins a new *generation* of the data,
+and a later one has a higher number.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The archivers use no replication slots, which would outlive them. The server retains a fixed amount
 of log instead, so no failure of an archiver can fill its disk.
+
+The *log* is the write-ahead log. A *receiver* is an archiver's pg_receivewal, named after its
+*chain*, the stream that it continues.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 The archiver and a restore both save the spool, so the restore also gets the last commits if the
 archiver is not running. They hold the spool's lock while they use its chain.
+
+The *log* is PostgreSQL's write-ahead log, and the *receiver* is pg_receivewal. The spool's segments
+are saved together as one *piece*, again and again, until that is full and they are deleted. The
+*chain*, in `chain.json`, records how far this unbroken stream is received (`mark`) and `saved`. A
+*reading* is the server's report of its own position and of the receiver's.
 """
 
 from __future__ import annotations

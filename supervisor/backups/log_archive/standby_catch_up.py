@@ -2,6 +2,10 @@
 
 PostgreSQL replaces its own segment with a restored one of the same name. The standby therefore gets
 files only if they continue exactly what it has replayed, and reach the end of the archive.
+
+A standby asks for this before its promotion, because the archive may have write-ahead *log* that
+the lost leader never sent to it. A *piece* is a run of archived segments. Each promotion begins a
+new *timeline*, and each restore or upgrade a new *generation* of the data.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Run pg_receivewal and pg_basebackup in threads, which stop them before they fill a disk."""
+"""Run pg_receivewal and pg_basebackup in threads, which stop them before they fill a disk.
+
+pg_receivewal streams PostgreSQL's write-ahead *log* into the *spool*, a local directory with a size
+limit, its `allowance`. A *chain* is one unbroken stream, and a *mark* is a position with its time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The part of the weekly restore test that replays the data host's log archive."""
+"""The part of the weekly restore test that replays the data host's log archive.
+
+Only a replay shows that the archived write-ahead log is usable. The *spool* has the log that is not
+saved yet, and its *chain* records the archiver's progress, including its last base backup.
+"""
 
 from __future__ import annotations
 

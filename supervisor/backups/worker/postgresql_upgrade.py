@@ -1,4 +1,8 @@
-"""Stage a stopped PostgreSQL server's data for a later major version, through a dump."""
+"""Stage a stopped PostgreSQL server's data for a later major version, through a dump.
+
+The installed release that has written the data dumps it, and the new release loads the dump into a
+directory beside the live one. A later task switches to that directory.
+"""
 
 from __future__ import annotations
 

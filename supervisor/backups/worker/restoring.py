@@ -2,6 +2,9 @@
 
 A *generation* is one line of the data, which each restore or move begins anew. PostgreSQL's data
 comes from its archived *log* if that reaches further than the chosen backup.
+
+To *stage* data is to build a complete data directory beside the live one, and the *switch*
+exchanges the two. If each host has *separate* data, a backup's `owner` says whose it is.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Back up a fleet's service, and archive its log if it is PostgreSQL."""
+"""Back up a fleet's service, and archive its log if it is PostgreSQL.
+
+The *log* is the write-ahead log, and the *place* is the backup location. A task's `saved`, `tested`
+and `dumped` are the times of the group's last backup, restore test and full dump, which another
+host may have made. Its `owner` names this host's copy of the data, and its `checkpoint` dates that.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from supervisor.features.projects.data_marks import DataMark, find_mark, suggest
 from supervisor.fleet.core.data_start_rules import Situation, Verdict
 from supervisor.fleet.data.obstacle_texts import describe_obstacle
 from supervisor.fleet.data.service_data import FILES_POLL_S
-from supervisor.fleet.data.temporary_files import PassingFiles
+from supervisor.fleet.data.temporary_files import TemporaryFiles
 from supervisor.fleet.data.undeclared_guard import UndeclaredData
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.service.data.guard import DataObstacle
@@ -30,7 +30,7 @@ class ProjectData(UndeclaredData):
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._passing_files = defaultdict[str, PassingFiles](PassingFiles)
+        self._temporary_files = defaultdict[str, TemporaryFiles](TemporaryFiles)
 
     def _find_mark(self, service: Service) -> DataMark | None:
         is_main_process = service.name == service.spec.name
@@ -51,11 +51,11 @@ class ProjectData(UndeclaredData):
 
     def before_stop(self, service: Service) -> None:
         if self._find_mark(service) is not None:
-            self._passing_files[service.name].note_stop(service)
+            self._temporary_files[service.name].note_stop(service)
 
     def after_exit(self, service: Service) -> None:
         mark = self._find_mark(service)
-        if mark is not None and self._passing_files[service.name].has_cleaned_up(service):
+        if mark is not None and self._temporary_files[service.name].has_cleaned_up(service):
             mark.remove()
 
     def step(self, service: Service) -> float:
@@ -66,7 +66,7 @@ class ProjectData(UndeclaredData):
                 service.preparation.retry()
         elif mark is None or mark.is_set or service.machine.state not in UP_STATES:
             return inf
-        elif self._passing_files[service.name].has_lasting_file(service):
+        elif self._temporary_files[service.name].has_lasting_file(service):
             mark.set()
         return clock.now() + FILES_POLL_S
 

@@ -1,1 +1,1 @@
-"""The feature's decision logic."""
+"""The fleet's stored values, and the rules that decide what its hosts do."""

@@ -3,6 +3,8 @@
 Each such obstacle is a *finding*. Its kind says whether waiting can help, and which exit code
 `stead apply` has if it cannot. This module derives the findings about hosts from their reports, and
 drift.py adds those about groups and changes.
+
+A *revision* is one published version of the fleet file, which the ring stores as the *declaration*.
 """
 
 from __future__ import annotations

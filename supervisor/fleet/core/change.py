@@ -10,13 +10,16 @@ state in the group's rollout document, so a change needs no controller.
   have changed then return to their bases, in the reverse order. A service that has changed its
   group returns at once.
 - An addition, which starts a group that did not run, is made even if the change fails. It never
-  returns, but it is *withdrawn* (unloaded) if it takes the place of a retained service.
+  returns, but it is *withdrawn* if it takes the place of a retained service.
 - The step of a group that was not working is not cancelled, and never returns either.
-- A server keeps its second password, and so does not return, while a client keeps using that.
-  A new client does not count.
+- To rotate a password, a server first accepts a second one, to which its clients then switch. The
+  server does not return while a client that has run before keeps using the second password.
 - Whatever the edit removes is retained until all steps are done.
 - A change can have later *rounds*, as when a server drops a password that its clients have left.
   Each round is a change of its own, which begins once the previous one is done.
+
+For example, an edit updates `db` in stage 1 and its client `web` in stage 2. If `web` fails, its
+rollout rolls back, and then `db` returns. A *withdrawn* service is one that is unloaded again.
 
 A group's *base* is the release and configuration that it had before the edit, and its *good* state
 is the result of its last finished rollout.
@@ -50,7 +53,8 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         enters_group: Whether the service enters the group from another one.
         may_return: Whether the base is known to work.
         is_ahead: Whether an unfinished earlier change had already taken the group from its base.
-        is_hurried: Whether each member has only a short trial, because the others are failing.
+        is_hurried: Whether requests fail until the group has a new secret, so that each restarted
+            member has to stay healthy only briefly.
         servers: The groups whose steps in this round let the group's new login work.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.

@@ -12,6 +12,9 @@ failed one whose groups it edits.
 - The earlier changes that the new one does not take over continue as they are.
 
 A *stage* is a set of steps that run together, after all earlier stages.
+
+A *successor* is a service that needs the ports or the data of a removed one, as after a rename. A
+change has later *rounds* if a group needs several rollouts in a row, as in a password rotation.
 """
 
 from __future__ import annotations

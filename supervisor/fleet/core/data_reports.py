@@ -8,6 +8,9 @@ that it does not run. The ring therefore remembers that a service had data after
 
 A *checkpoint* dates a data directory within its generation. It advances before each backup, so a
 directory that has returned to an earlier state is behind its own backups.
+
+A host publishes its `DataReport` as a *fact*, a record of its own in the ring. Restored or moved
+data is first *staged* beside the data directory, and the host then *switches* to it.
 """
 
 from __future__ import annotations

@@ -15,6 +15,10 @@ A new instance gets the data from a live member if there is one, and otherwise f
   therefore *compares* its data with the backup location before its first start.
 - For a later major version of PostgreSQL, all holders stop, and the last primary *converts* its
   data into the next generation. That is the member with the highest *timeline*.
+
+`known` is the latest generation in the ring, and `held` the one in this host's directory. For
+example, `db` has moved away and now returns to this host, so `held < known`. The verdict is FETCH
+if the other host is reachable, HELD_ELSEWHERE while it may return, and otherwise RESTORE or LOST.
 """
 
 from __future__ import annotations
@@ -159,6 +163,7 @@ def _decide_by_generation(seen: Situation) -> Verdict:
         return Verdict.SUPERSEDED
     if known is None:
         return _decide_for_first_start(seen)
+    # An additional instance with separate data begins empty, unless it has lost its own files.
     if seen.is_separate and seen.has_staying_holder and _may_begin_empty(seen):
         has_lost_files = seen.is_empty and seen.has_had_files and not seen.is_retired
         return Verdict.EMPTIED if has_lost_files else Verdict.START
@@ -169,6 +174,7 @@ def is_outdated(seen: Situation) -> bool:
     """Return whether the directory has data that a later generation has replaced."""
     if seen.is_empty or seen.known is None:
         return False
+    # Separate data stays valid whatever other hosts do, unless it has moved away from this host.
     if seen.is_separate and seen.is_assigned and (seen.held is None or not seen.is_retired):
         return False
     if seen.held is not None:
@@ -196,6 +202,7 @@ def is_emptied(seen: Situation) -> bool:
 
 
 def _lacks_data(seen: Situation) -> bool:
+    """Return whether an empty directory needs data before the service may start."""
     if not seen.is_empty or seen.is_running:
         return False
     # An application may delete all of its files, and Redis has none before it first saves.

@@ -1,4 +1,7 @@
-"""Check a declaration before it is published, and again before a host follows it."""
+"""Check a declaration before it is published, and again before a host follows it.
+
+The *declaration* is the parsed fleet file, which `stead apply` publishes to the ring.
+"""
 
 import re
 from typing import Final

@@ -1,4 +1,8 @@
-"""Decide which host runs the fleet's depot, and whether only members may connect to it."""
+"""Decide which host runs the fleet's depot, and whether only members may connect to it.
+
+The *depot* serves the packages. The *declaration* is the fleet file as the ring stores it, and its
+`depot_authority` is the CA certificate of a depot that Stead has set up itself.
+"""
 
 from typing import Final
 

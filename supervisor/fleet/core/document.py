@@ -12,6 +12,8 @@ Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it 
 adds the versions of secrets, a staged certificate authority, the later rounds of a change, and
 `private_network` in a spec. A revision without any of them is stored in format 2, so that hosts
 with Stead 0.5.0 can follow it.
+
+A *permit* lets a host run a group in a *locked* ring, where changes need an operator's signature.
 """
 
 from __future__ import annotations
@@ -72,7 +74,8 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         ancestry: The IDs of this revision and its ancestors, newest first.
         changes: The changes that had not succeeded when the revision was published, and its own.
         base_specs: By group, the spec from before its first version that includes one.
-        former_groups: By group, the one from which its service has come.
+        former_groups: By group, such as `web.green`, the one that its service has left, such as
+            `web.blue`.
         spec_hashes: The earlier specs that each group may still be given in a locked ring.
         edited_services: The services that this revision has edited.
         replaced_secrets: The earlier version of each GROUP:KEY that this revision has changed.

@@ -8,6 +8,9 @@ service, the rollouts of the service's group change its release, configuration a
 A *change* is the set of rollouts for one edit of the file. It *retains* a removed service until all
 of them have succeeded. A revision is *lost* if a concurrent one has won, or if the ring was
 restored to an earlier one.
+
+For example, the file drops `cache` and updates its client `web`. On its host, `cache` is RETAINED
+until `web` has rolled out, then REMOVED while its clients leave, then UNLOADING and UNDECLARED.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Build the statuses with which a host reports how each service compares with the declaration.
 
-All of a host's statuses share one fact of limited size, so their texts are truncated.
+A host publishes all of its statuses in one ring record of limited size, so their texts are
+truncated.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from steadlib.recovery import Recovery, classify_error
 from supervisor.base.text import one_line
 from supervisor.fleet.core.status_types import Convergence, FleetService
 
-# The statuses of all of a host's services must fit into one fact.
 REASON_MAX: Final = 300
 CONVERGED: Final = FleetService(state=Convergence.CONVERGED)
 

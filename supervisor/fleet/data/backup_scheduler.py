@@ -1,8 +1,15 @@
-"""Back up one service of this host, and archive its log if it is PostgreSQL.
+"""Back up one service of this host, and archive its write-ahead log if it is PostgreSQL.
 
-core/backup_rules.py decides which host is *responsible* for a group's backups, and when one is due.
-A backup has the service's data. At a location, it also has its group's secrets and uploaded files,
-and its packages.
+One host of a group is *responsible* for its backups, unless each host has *separate* data.
+core/backup_rules.py decides which one, and when a backup is due. A worker process does the work.
+
+- The *place* is the file's backup location, or HOST_PLACE for this host's own disk. Only a backup
+  at a location also has the group's secrets, uploaded files and packages.
+- The *digest* identifies the release and the secrets. A new digest makes a backup due early, and so
+  does a new *generation* of the data, which each restore or move begins. The latest generation in
+  the ring is `known`, and the one on this host is `held`.
+- A *checkpoint* advances before each backup. If the directory's is behind that of its backups, the
+  disk was *reverted* to a snapshot, and its old data must not become the newest backup.
 """
 
 from __future__ import annotations

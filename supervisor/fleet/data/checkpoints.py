@@ -3,6 +3,9 @@
 A directory's *checkpoint* advances before each backup, and the backup is tagged with it. If only
 the directory is reverted, the host's record has a later checkpoint. If the whole host is reverted,
 the backup location has one.
+
+A checkpoint's `owner` is a random name for one host's copy of the data, and only checkpoints of the
+same owner are compared. The directory's *mark* stores its checkpoint in an extended attribute.
 """
 
 from __future__ import annotations

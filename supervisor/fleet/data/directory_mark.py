@@ -3,6 +3,9 @@
 The mark travels with a disk. It tells a volume that has been attached to a new host from leftover
 data, and a new or unmounted directory from one that its service has emptied. A file would show up
 among the service's own.
+
+A *generation* is one line of the data, which each restore or move begins anew. A *checkpoint* dates
+the data within it, and advances before each backup.
 """
 
 from __future__ import annotations

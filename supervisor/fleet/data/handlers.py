@@ -1,4 +1,9 @@
-"""Handle the requests that back up and restore a service's data, or accept it as it is."""
+"""Handle the requests that back up and restore a service's data, or accept it as it is.
+
+The *keeper* is the component that looks after all data on this host, and a *view* is what the ring
+says about one service's data. A restore has finished once each member has *switched* to the
+restored data, and the clients have repeated their release hooks, which run their *migrations*.
+"""
 
 from __future__ import annotations
 

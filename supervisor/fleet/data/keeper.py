@@ -4,6 +4,12 @@ The keeper follows every service of the fleet's declaration, also those of other
 whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
 follows the services that no file declares. service_data.py handles each of them, and
 undeclared_guard.py the remaining services.
+
+The supervisor calls `admit` before each start, and the service waits while that returns an
+*obstacle*. Each restore or move begins a new *generation* of the data. The latest one is `known`,
+this host's is `held`, and a *holder* is a host on which the two agree. Each host publishes a
+*report* for each service as a *fact*, its own record in the ring. A *retained* service has left the
+file, but runs until the rollouts of that edit have succeeded.
 """
 
 from __future__ import annotations
@@ -112,12 +118,12 @@ class DataKeeper(HostPart, DataGuard):
         if (name := self.find_name(service)) is None:
             self.undeclared.before_stop(service)
         else:
-            self.find(name).passing_files.note_stop(service)
+            self.find(name).temporary_files.note_stop(service)
 
     def after_exit(self, service: Service) -> None:
         if (name := self.find_name(service)) is None:
             self.undeclared.after_exit(service)
-        elif self.find(name).passing_files.has_cleaned_up(service):
+        elif self.find(name).temporary_files.has_cleaned_up(service):
             self._records.save(name, has_had_files=False)
 
     def find_obstacle(self, service: Service) -> DataObstacle | None:

@@ -3,6 +3,10 @@
 A restored database has the schema of its backup, which may be older than the running release. Once
 the server runs with that data, its clients restart in turn, and each runs its release hook first.
 service_data.py requests the same for a service's own data.
+
+Each restore or move begins a new *generation* of the data, and `known` is the latest one. Only a
+*replacement*, such as a restore, needs the hook, because a move keeps the schema. A client's
+`migrated` has the last generation of each server for which it has requested the hook.
 """
 
 from __future__ import annotations

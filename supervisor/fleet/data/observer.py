@@ -1,4 +1,10 @@
-"""Observe one service's data on this host, for the rules in core/data_start_rules.py."""
+"""Observe one service's data on this host, for the rules in core/data_start_rules.py.
+
+The result says what the ring knows and what the data directory has. Each restore or move begins a
+new *generation* of the data: `known` is the latest one, and `held` is that of this directory. A
+*holder* is a host with the latest one. A directory's *mark* is an extended attribute that names its
+generation. The *founder* is a leader all of whose fellow members are empty.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Tell the operator why a service waits for its data, and what a restore has lost."""
+"""Tell the operator why a service waits for its data, and what a restore has lost.
+
+A *verdict* says what must happen before the service may start, and `seen` is the situation that has
+led to it. A *holder* is another host that has the current data.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Store what this host remembers about each service's data, and read what other hosts publish.
 
-core/data_reports.py defines the terms. A service's *name* here is its name in the fleet, or its
-whole group if no fleet file declares it.
+`LocalData` is this host's record on disk, and a `DataReport` is the part that a host publishes as a
+*fact* in the ring. A service's *name* here is its name in the fleet, or its whole group if no fleet
+file declares it.
 """
 
 from __future__ import annotations

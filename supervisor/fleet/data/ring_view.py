@@ -207,12 +207,14 @@ class RingView:
         """
         roles = set(self.declared.roles if self.declared else ())
         count = sum(not roles.isdisjoint(host.roles) for host in self.declaration.hosts.values())
+        # Without a [role] table, hosts that have claimed the role count once they have the data.
         if roles and roles.isdisjoint(self.declaration.roles):
             holders = {member_id for member_id, _ in self.iter_holdings()} | {self.own_id}
             count = max(count, sum(map(self.is_assigned, holders)))
         for role in roles.intersection(self.declaration.roles):
             aws = self.declaration.get_aws_settings(role)
             is_single = aws.get("hosts") == 1 and "scale_cpu" not in aws
+            # Any role that can grow counts as two hosts, which is enough for the result.
             count += 1 if is_single else 2
         return count > 1
 

@@ -7,6 +7,17 @@ core/data_start_rules.py returns a *verdict*, and this module carries it out:
   write to a host's disk. Before that write, a failure has changed nothing. After it, every host
   completes its part by itself.
 - The host stops the service, and *switches* to the staged data. The replaced data is kept.
+
+For example, the file moves `db` to this host. The service asks `admit` whether it may start, and
+gets an *obstacle*, a reason to wait, because the verdict is FETCH. `step` requests a copy from the
+former host and stages it. That host begins a new generation, the verdict becomes SWITCH and then
+START, and `admit` lets the service start.
+
+- `seen` is the observed situation, from which the verdict follows. Its `known` is the latest
+  generation that any host knows of, and its `held` is the one in this host's data directory.
+- A *checkpoint* dates the directory within its generation. One that is behind its own backups shows
+  that the disk was *reverted* to a snapshot. Its `owner` is a random name for this host's copy.
+- A `name` with a dot, such as `db.default`, is the group of a service that no fleet file declares.
 """
 
 from __future__ import annotations
@@ -53,7 +64,7 @@ from supervisor.fleet.data.obstacle_texts import describe_obstacle, describe_res
 from supervisor.fleet.data.planned_restart import PlannedRestart
 from supervisor.fleet.data.ring_view import RingView, Target
 from supervisor.fleet.data.standby_log import StandbyLog
-from supervisor.fleet.data.temporary_files import PassingFiles
+from supervisor.fleet.data.temporary_files import TemporaryFiles
 from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
 from supervisor.model.lifecycle.events import Event, ServiceState
@@ -94,7 +105,7 @@ class ServiceData:
         self._starting: tuple[PreparedRelease | None, Mapping[str, Any]] = (None, {})
         self._empty_place: str | None = None  # The location in which no backup was found.
         self._timeline: int | None = None
-        self.passing_files = PassingFiles()
+        self.temporary_files = TemporaryFiles()
         self._is_running_emptied = False
         self._is_restoring = False  # Whether an operator's restore is using the staging area.
         self._stop_requested_at = -inf
@@ -197,6 +208,7 @@ class ServiceData:
         return service.run.prepared, service.run.rendering.context["cfg"]
 
     def _is_guarded(self, view: RingView) -> bool:
+        """Return whether the service's data matters enough to delay a start."""
         # The reverse proxy's files are copies of the ring's certificates.
         is_proxy = self.service is not None and is_bundled(self.service.spec.ident)
         return not view.settings.is_disposable and not is_proxy
@@ -211,7 +223,7 @@ class ServiceData:
         if prepared is None and not service.spec.is_job:
             return None
         has_found_no_backup = self._empty_place == view.declaration.backups.place
-        is_waiting = is_starting or self._is_held(service)
+        is_waiting = is_starting or self._is_waiting_for_data(service)
         seen = observer.observe(
             view,
             service,
@@ -293,6 +305,8 @@ class ServiceData:
             self._known_in_recovery = None
             return
         known = self._known_in_recovery = self._known_in_recovery or seen.known
+        # After `stead lease recover`, the survivor begins a new generation once it leads in that
+        # recovery's term. This outdates whatever the lost hosts have.
         has_taken_over = leases.find_serving_token(group) >= term
         if has_taken_over and known is not None and known == seen.known and is_sole_survivor(seen):
             origin = f"continued on {self._host.sys.hostname} after an operator confirmed a loss"
@@ -323,6 +337,7 @@ class ServiceData:
         return clock.now() + (WAIT_POLL_S if is_starting and is_empty else POLL_S)
 
     def _note_data(self, view: RingView, service: Service, seen: Situation) -> None:
+        """Record that a running service has data, so that it will not start without that again."""
         prepared, _ = self._get_release()
         has_data = seen.has_had_files or observer.has_data(service, prepared)
         if seen.known is None and has_data:
@@ -332,9 +347,11 @@ class ServiceData:
         is_recorded = view.records.get(self._name).held is not None and seen.has_same_directory
         if not is_recorded or (seen.is_separate and seen.held != seen.known):
             self._adopt(view, seen)
+        # An operator's consent to an empty start holds until the service has become ready.
         is_accepted = seen.is_accepted and service.machine.state is not ServiceState.READY
+        # A database's files always count. Any other service's first file may be a temporary one.
         is_lasting = bool(seen.kind) or seen.has_had_files
-        is_lasting = is_lasting or self.passing_files.has_lasting_file(service)
+        is_lasting = is_lasting or self.temporary_files.has_lasting_file(service)
         has_had_files = seen.has_had_files or (has_data and is_lasting and not seen.is_empty)
         view.records.save(
             self._name, known=seen.known, is_accepted=is_accepted, has_had_files=has_had_files
@@ -344,18 +361,18 @@ class ServiceData:
         """Return whether no process uses the data, and none can start without being admitted."""
         if (service := self.service) is None:
             return True
-        state, is_held = service.machine.state, service.preparation.data_obstacle is not None
-        is_idle = state is ServiceState.DOWN or (state is ServiceState.WAITING and is_held)
+        state, has_obstacle = service.machine.state, service.preparation.data_obstacle is not None
+        is_idle = state is ServiceState.DOWN or (state is ServiceState.WAITING and has_obstacle)
         return is_idle and service.are_extra_processes_down and not service.overlap.has_old_instance
 
-    def _is_held(self, service: Service) -> bool:
+    def _is_waiting_for_data(self, service: Service) -> bool:
         """Return whether a service waits for its data. A job does so between its runs too."""
         is_idle_job = service.spec.is_job and self._is_stopped()
         return service.preparation.data_obstacle is not None or is_idle_job
 
     def _carry_out(self, view: RingView, service: Service, seen: Situation) -> None:
-        verdict, is_held = decide(seen), self._is_held(service)
-        if verdict is not Verdict.FETCH or not is_held:
+        verdict, is_waiting = decide(seen), self._is_waiting_for_data(service)
+        if verdict is not Verdict.FETCH or not is_waiting:
             self._request = None
         match verdict:
             case Verdict.SWITCH | Verdict.SET_ASIDE:
@@ -363,10 +380,10 @@ class ServiceData:
                     work = partial(self._switch, view, is_staged=verdict is Verdict.SWITCH)
                     self._transfer.ensure(seen.known, work)
             case Verdict.FETCH:
-                if is_held:  # Only a service that is ready to start may stop its predecessor.
+                if is_waiting:  # Only a service that is ready to start may stop its predecessor.
                     self._step_fetch(view, seen)
             case Verdict.RESTORE:
-                if is_held:
+                if is_waiting:
                     inputs = (verdict, view.declaration.backups)
                     self._transfer.ensure(inputs, partial(self._restore_newest, view, seen))
             case Verdict.CONVERT:
@@ -574,6 +591,7 @@ class ServiceData:
         return any(holder.is_assigned for holder in view.list_holders())
 
     def _step_handover(self, view: RingView) -> None:
+        """Send the data to the host that asks for it, if this host is losing the role."""
         local = view.records.get(self._name)
         is_leaving = local.holds_known and not view.is_assigned(view.own_id)
         if is_leaving and self.service is None and self._is_continued_elsewhere(view):

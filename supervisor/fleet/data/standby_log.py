@@ -1,6 +1,8 @@
 """Offer the log archive to a PostgreSQL member, and fetch from it when the member asks.
 
-supervisor/model/backups/log_requests.py describes the files.
+A standby that has been elected may lack commits that the lost leader had already archived. If
+OFFER_FILE exists in its `var` directory, it writes REQUEST_FILE there before its promotion, and a
+worker process then downloads the missing write-ahead log.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tell a service's passing files from its data, whose loss must keep it from starting.
+"""Tell a service's temporary files from its data, whose loss must keep it from starting.
 
 A file that is gone within seconds is temporary. One that the service deletes while it stops, such
 as a lock file, is too. Of any other file, nobody can tell whether the service has deleted it.
@@ -16,7 +16,7 @@ from supervisor.service.instance import Service
 LASTING_S: Final = 10.0
 
 
-class PassingFiles:
+class TemporaryFiles:
     def __init__(self) -> None:
         self._watched: Path | None = None
         self._watched_since = 0.0

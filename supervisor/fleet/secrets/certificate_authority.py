@@ -6,6 +6,11 @@ a failed change has nothing to undo.
 
 The switch is *pending* while the ring has the CA that the staged one replaces. The hosts delete a
 staged CA that is in force, can never be put in force, or is not declared.
+
+For example, the file changes `certificates`. The command *stages* the new CA by storing its account
+as a secret under a new `version`, which nothing uses yet. Once all rollouts of that edit, its
+*change*, have succeeded, one host that can decrypt both accounts puts the new CA *in force*. A
+*finding* tells the waiting command why that has not happened yet.
 """
 
 from __future__ import annotations

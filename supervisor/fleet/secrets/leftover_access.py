@@ -2,6 +2,10 @@
 
 The hosts leave a locked ring and the groups of AWS roles to the command (see removals.py), which
 does that once they have converged. If it did not wait for them, the next one does it.
+
+A *reader* is a host that can decrypt a group's secrets. *Reader rules* admit the instances of an
+AWS role as readers. An *excluded* reader's removal is already recorded. A *locked* ring accepts
+removals only with an operator's signature. Each *finding* is a line in `stead fleet status`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Keep one group from returning to a login that the other groups of a secret no longer share.
 
 Only a change of the fleet moves a server and its clients to another password together.
+
+For example, `db` and `web` share a password, which has been rotated. Reverting only the
+configuration of `web` would give it the old password, which `db` refuses. The same goes for an
+*interim* login, the temporary PostgreSQL account that a client uses during a rotation.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ key keeps the last few, so that `stead rollback` can return to them.
 
 A value that is newer than the declared one is never deleted, because a revision that has not
 reached this host may name it. If a command has left it behind, it goes after later rotations.
+
+Each rotation stores a key's value under a new, versioned name, which `split_name` takes apart. A
+value's *stamp* is the time at which it was set.
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ The hosts do this themselves, so it also happens if `stead apply` is interrupted
   no rollout of the edit can still be rolled back.
 - The webhook for alerts is deleted if the file no longer declares it, and so are obsolete values.
 - The reverse proxy switches to a staged certificate authority once the edit's change is complete.
+
+A *reader* is a host for whose public key a secret is encrypted.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@
   can restart until then, and the change can be rolled back.
 - A host that has left the file is not waited for if it is unreachable or runs the service by hand.
 - A secret never loses its last reachable reader, because its value could not be passed on.
+
+A *reader* is a host for whose public key a secret is encrypted. Only a reader can pass a secret on.
 """
 
 from __future__ import annotations

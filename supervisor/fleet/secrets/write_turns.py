@@ -1,4 +1,8 @@
-"""Let the hosts that could make the same write take turns, so that only one makes it."""
+"""Let the hosts that could make the same write take turns, so that only one makes it.
+
+Each host waits for a delay that depends on its ID. Once the first one has written, the write is no
+longer due for the others. If that host is down, the next one's delay expires.
+"""
 
 from __future__ import annotations
 

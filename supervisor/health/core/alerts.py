@@ -3,6 +3,12 @@
 Most failures have a symptom of their own. This module adds one for each other failed requirement,
 except for what an operator has done on purpose, and names the causes that lie in another group.
 The loss of a host is no incident once the file has given it up.
+
+A *symptom* is a present failure, which becomes an *incident* and an alert once it has lasted. The
+*verdict* says for each *requirement* of the fleet file whether it is met. Its `roots` map each
+*observation*, one thing that is wrong, to its root cause. For example, if `db` has no quorum and
+`web` therefore fails, the symptom of `web` gets the key of that cause, so that the two can be
+reported together.
 """
 
 from __future__ import annotations

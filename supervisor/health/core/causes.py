@@ -2,6 +2,11 @@
 
 The first row that applies to an observation names its cause, which may have a cause itself. A lost
 quorum is never an effect, because it needs its own command.
+
+An *observation* is one thing that is wrong with a group, a host or both. For example, the second
+row says that a full disk explains a crash loop on the same host. If the group is then down, a later
+row makes that the cause of its clients' failures, so all of them have the full disk as their
+*root*. An *outage* means that no member of a group can serve.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The facts from which a verdict is reached."""
+"""The facts from which a verdict is reached.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. A *finding* is a
+difference from the file or a failed check, and a *symptom* is a failure from which an incident is
+made.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,10 @@
 2. observer.py lists what the evidence says against that.
 3. proofs.py looks for the evidence for each remaining requirement.
 4. causes.py says which observation explains which, and problem_summaries.py sums them up.
+
+A *requirement* is a statement such as "on web1, shop can connect to postgresql", and its `need` is
+its kind. An *observation* is one thing that is wrong, and is an *objection* to the requirement that
+it contradicts. A *proof* is the time of the evidence that a requirement is met.
 """
 
 from __future__ import annotations

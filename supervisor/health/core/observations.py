@@ -1,4 +1,7 @@
-"""The one form in which everything that is wrong with a fleet is described."""
+"""The one form in which everything that is wrong with a fleet is described.
+
+A *requirement* is one thing that the fleet file demands, such as a leader for a group.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 The sources overlap: the members in the census, the *findings* that say how the fleet differs from
 its file, the hosts' checks, and the *symptoms* of the open incidents. A service that fails on a
 host is observed once, from the first of them that knows about it.
+
+A *requirement* is one thing that the fleet file demands, and its `Need` is its kind. Each result is
+an *observation*, such as CRASH_LOOP of `web.default` on `web1`. One with a `need` contradicts that
+requirement. One without, such as a nearly full disk, is only shown as a risk.
 """
 
 from __future__ import annotations

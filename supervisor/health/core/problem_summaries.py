@@ -1,7 +1,8 @@
 """Reduce the observations to a few *problems*, each a cause with its effects as *symptoms*.
 
-Observations of one kind in one group form one problem, however many hosts have them. A problem's
-level says what it means for the requirements:
+An *observation* is one thing that is wrong, and its *root* is the observation that explains it.
+Roots of one kind in one group form one problem, however many hosts have them. A problem's level
+says what it means for the *requirements*, the things that the fleet file demands:
 
     failed       It, or one of its effects, contradicts a requirement.
     changing     A requirement is not met yet, and the hosts are working on it.
@@ -47,6 +48,7 @@ HEADLINES: Final = {
     ProblemKind.GROUP_DOWN: "{group} is down",
     ProblemKind.BACKUP: "the backup of {group}{on} has a problem",
 }
+# These wait for a host or an operator, so nothing counts as broken.
 OBSTACLES: Final = (
     ProblemKind.HOST_LOST,
     ProblemKind.HOST_ABSENT,
@@ -56,6 +58,7 @@ OBSTACLES: Final = (
     ProblemKind.NO_CERTIFICATE,
     ProblemKind.DRIFT,
 )
+# These do not end by themselves, so a command does not wait for them.
 LASTING_KINDS: Final = (
     ProblemKind.JOB_FAILED,
     ProblemKind.STOPPED,

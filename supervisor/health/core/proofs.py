@@ -1,6 +1,10 @@
 """Find the evidence that a requirement is met, once nothing has been observed against it.
 
 The absence of a failure proves nothing. A requirement without evidence yields an observation too.
+
+A *requirement* is one thing that the fleet file demands, and its `need` is its kind. An
+*observation* is one thing that is wrong or, for a *doubt*, unverified. For example, "web1 can
+connect to db" is proved only if the report of web1 lists that requirement's digest as `passed`.
 """
 
 from __future__ import annotations
@@ -20,6 +24,7 @@ from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.verdict import PROCESS_FAILURES, judge_member
 
+# Stead 0.5.0 has no checks for these, so its silence proves nothing.
 UNTESTED_BY_LAST_RELEASE: Final = (Need.BIND, Need.GUARDS)
 
 type Proof = float  # The Unix time of the evidence.

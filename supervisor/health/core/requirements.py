@@ -41,6 +41,7 @@ class Need(StrEnum):
     FIREWALL = "firewall"
     TUNNEL = "tunnel"
     DEPOT = "depot"
+    # The alarms and the error counter with which a rollout detects a bad release.
     GUARDS = "guards"
 
 

@@ -2,6 +2,9 @@
 
 A row shows what is not met as *drift*. A host counts as *declared* if the file gives it one of the
 service's roles, or if it claims one itself.
+
+The *verdict* says for each *requirement* of the fleet file whether it is met. The result of an
+unmet one is an *observation*, and `roots` maps each observation to its root cause.
 """
 
 from __future__ import annotations

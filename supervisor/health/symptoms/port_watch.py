@@ -2,6 +2,8 @@
 
 A host cannot test its own firewall, so the hosts test each other. A port that has never been open
 to this host is no failure, because a firewall may admit only a load balancer.
+
+A closed port is a *symptom*, which becomes an incident once it has lasted for REPORT_AFTER_S.
 """
 
 from __future__ import annotations

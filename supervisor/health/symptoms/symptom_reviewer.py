@@ -1,4 +1,8 @@
-"""The point at which another feature completes the symptoms before they become incidents."""
+"""The point at which another feature completes the symptoms before they become incidents.
+
+A *symptom* is a present failure, which becomes an *incident* once it has lasted. The notifier calls
+`review_symptoms` with all components of the supervisor.
+"""
 
 from __future__ import annotations
 

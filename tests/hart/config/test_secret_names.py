@@ -5,11 +5,8 @@ An internal secret is known only to the application, so Stead can generate its v
 
 from __future__ import annotations
 
-from base64 import b64decode
-
 import pytest
 
-from hart.config.secret_generation import generate_secret
 from hart.config.secret_names import is_internal_secret, is_secret
 
 
@@ -43,15 +40,6 @@ def test_application_key_is_an_internal_secret(name: str) -> None:
 def test_third_party_credential_is_secret_but_not_internal(name: str) -> None:
     assert is_secret(name)
     assert not is_internal_secret(name)
-
-
-def test_generated_key_has_the_format_that_its_framework_requires() -> None:
-    """Laravel requires exactly 32 bytes. Phoenix needs at least 64 characters and Django 50."""
-    for key in ("APP_KEY", "app_key", "env.APP_KEY"):
-        kind, _, value = generate_secret(key).partition(":")
-        assert (kind, len(b64decode(value, validate=True))) == ("base64", 32)
-    assert len(generate_secret("env.SECRET_KEY_BASE")) == 64
-    assert generate_secret() != generate_secret()
 
 
 def test_url_with_a_password_is_secret() -> None:

@@ -53,7 +53,7 @@ TESTS = (
     "tests/stead/project/backups",
     *(
         f"tests/supervisor/backups/test_{name}.py"
-        for name in ("snapshots", "log_catalog", "restore_choice")
+        for name in ("snapshots_and_retention", "log_catalog", "restore_choice")
     ),
 )
 

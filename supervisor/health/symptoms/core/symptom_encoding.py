@@ -1,4 +1,4 @@
-"""Encode the symptoms that a host finds in its certificates, projects and first service starts.
+"""Encode the symptoms that a host's periodic checks find, so that other hosts can read them.
 
 A `Symptom` is a currently observed failure. A host publishes its symptoms to the ring in the record
 `member/<id>/findings`, as `{"rows": [...]}` with one row for each symptom:

@@ -55,7 +55,9 @@ def healthy_fleet(directory):
     )
     with (
         patch.object(patches, "MACHINE_PARTS", parts),
-        patch.multiple(disk_memory_clock_watch, check_disk_space=check_disk_space, check_memory=lambda **_: ""),
+        patch.multiple(
+            disk_memory_clock_watch, check_disk_space=check_disk_space, check_memory=lambda **_: ""
+        ),
         simulated_fleet(directory) as fleet,
     ):
         fleet.publish("t/web/1", HEALTH_CHECK)
