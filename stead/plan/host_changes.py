@@ -22,11 +22,11 @@ from stead.plan.placement import (
     list_pinned,
 )
 from stead.plan.ring_state import RingState
+from supervisor.fleet.core.apply_outcome import Finding, list_findings, suggest_member
 from supervisor.fleet.core.declaration import (
     Declaration,
     DeclaredHost,
 )
-from supervisor.fleet.core.outcome import Finding, list_findings, suggest_member
 from supervisor.model.host_file.host_plan import diff_fields
 
 

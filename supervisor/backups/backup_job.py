@@ -1,13 +1,17 @@
 """Create a backup of a data set, test it, and remove the expired ones.
 
-A backup contains the application's data directory, unmodified, and the set's `copies`
-directory, which has this layout:
+A *data set* is the services that share one backup. A backup contains the application's data
+directory, unmodified, and the set's `copies` directory, which has this layout:
 
     settings.json   configuration, secrets and uploaded files of the application and its servers
     servers/KIND/   the dump of a whole database server
     sqlite/PATH     a consistent copy of each SQLite database in the data directory
 
 The stored settings and the stored backup state call warnings `notes` and errors `problems`.
+
+While PostgreSQL's write-ahead *log* is being archived, most scheduled backups omit its dump and get
+the NEEDS_LOG_TAG. Each restore or move begins a new *generation* of the data, and a later one has a
+higher number.
 """
 
 from __future__ import annotations
@@ -16,8 +20,8 @@ import json
 import os
 import shutil
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -36,27 +40,20 @@ from steadlib.errors import (
     ServiceError,
     SteadError,
     StorageError,
-    UnavailableError,
     with_next,
 )
 from steadlib.files import write_atomic
 from steadlib.linux.account import Account
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
-from supervisor.backups import databases, kept_packages, staging
-from supervisor.backups.backup_catalog import (
-    Snapshot,
-    choose_expired,
-    find_last_passed,
-    is_maintenance_due,
-)
-from supervisor.backups.backup_settings import APPLICATION, BackupSettings
+from supervisor.backups import databases, kept_packages
+from supervisor.backups.backup_manifest import APPLICATION, BackupSettings
+from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_directory import DataDirectory
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups import redis, sqlite
-from supervisor.backups.log_archive.host import ArchiveHost
-from supervisor.backups.log_archive.verification import replay_own_archive
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import (
     COPIES_DIR,
     NEEDS_LOG_TAG,
@@ -64,10 +61,13 @@ from supervisor.backups.restic import (
     STARTED_TAG,
     Repository,
 )
+from supervisor.backups.restore_tests import test_restore
+from supervisor.backups.retention import choose_expired, find_last_passed, is_maintenance_due
+from supervisor.backups.snapshots import Snapshot
 from supervisor.base import clock
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
-from supervisor.model.backups.backup_state import DUMP_EVERY_S, REPAIR_ADVICE
+from supervisor.model.backups.backup_state import DUMP_EVERY_S
 from supervisor.model.messages.service_status import GetStatus
 
 # Notes are limited because an application's users can upload any number of corrupt files.
@@ -85,32 +85,6 @@ class Report(Struct, frozen=True):
 
     warnings: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
-
-
-class Subject(Struct, frozen=True, kw_only=True):
-    """A data set as it is on this host now.
-
-    Attributes:
-        generation: The generation of its data, which each restore increases.
-        packages: The running packages, by kind of server or APPLICATION.
-        collect_settings: Returns the configuration and the secrets to save.
-        archives_log: Whether an archiver is meant to save PostgreSQL's log.
-        test_command: The command that repeats a restore test.
-        outdated_advice: What to do if another host has restored the data.
-        tags: Further tags for the backup.
-        saves_packages: Whether the backup includes the archives of the packages.
-    """
-
-    data: DataSet
-    generation: int
-    packages: Mapping[str, InstalledPackage]
-    collect_settings: Callable[[], BackupSettings]
-    archive: ArchiveHost
-    archives_log: bool
-    test_command: str
-    outdated_advice: str
-    tags: Sequence[str] = ()
-    saves_packages: bool = True
 
 
 @contextmanager
@@ -197,9 +171,10 @@ def check_and_expire(
             test_restore(subject, backup_repository, snapshots[-1].id)
     except SteadError as error:
         errors.append(error)
-    # If both have failed, the old backups may be the only ones that still restore.
-    # Without a test, a later run decides.
-    if len(errors) < (2 if may_test else 1):
+    # Expiry needs a passed check or a passed test. Without either, the old backups may be the only
+    # ones that still restore.
+    failures_that_block_expiry = 2 if may_test else 1
+    if len(errors) < failures_that_block_expiry:
         try:
             remove_expired(data, backup_repository, snapshots)
         except SteadError as error:
@@ -401,48 +376,3 @@ def copy_sqlite(
     report.warnings.extend(copies.warnings)
     report.errors.extend(copies.errors.values())
     return copies.digests
-
-
-def test_restore(subject: Subject, source: Repository, backup_id: str) -> None:
-    """Stage a backup as a restore on a new host would, discard it, and record the result."""
-    data = subject.data
-    area = staging.StagingArea(data, "test", data.directory)
-    failure = f"the backup was saved, but its restore test failed (backup {backup_id})"
-
-    def record_result(*, has_passed: bool) -> None:
-        data.write_state(
-            data.read_state().with_test(backup_id, clock.wall(), has_passed=has_passed)
-        )
-
-    # An interrupted test has no result, so it stays due.
-    try:
-        with ExitStack() as cleanup:
-            cleanup.callback(area.discard)  # On a full disk, this makes room for the result.
-            differences = area.stage(source, backup_id, say=say).differences
-            if not differences and subject.archives_log:
-                differences = _test_log(area, subject.archive)
-    except OSError:
-        record_result(has_passed=False)
-        raise
-    except SteadError as error:
-        record_result(has_passed=False)
-        # restic's errors have this type, and those of the database servers do not.
-        advice = REPAIR_ADVICE if isinstance(error, UnavailableError) else ""
-        raise type(error)(data.name, f"{failure}: {error}", next=error.next or advice) from error
-    record_result(has_passed=not differences)
-    if differences:
-        raise ServiceError(data.name, f"{failure}: {summarize_names(differences)}")
-    say("restore test passed")
-
-
-def _test_log(area: staging.StagingArea, host: ArchiveHost) -> list[str]:
-    """Replay the log archive if it is current. Otherwise it is new, or already has an incident."""
-    name = area.data.servers.get("postgresql", "")
-    state = host.read_state()
-    is_current = state.is_current(clock.wall()) and state.generation == host.read_generation()
-    if not is_current or not databases.is_loaded(name):
-        return []
-    say("replaying PostgreSQL's log in a new server")
-    area.discard()
-    runner = area.create_runner(area.data.locate(name), databases.find_package(name))
-    return replay_own_archive(host, runner)

@@ -1,4 +1,8 @@
-"""Locate the database servers included in backups and run their programs."""
+"""Locate the database servers included in backups and run their programs.
+
+A *kind* is a type of server, such as "postgresql". A service is *loaded* if this host's supervisor
+manages it, whether or not it is running.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,8 @@ from hart.installed.tree import InstalledPackage, InstalledTree
 from steadlib.linux.account import Account, can_switch_user, clean_environment
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from supervisor.backups.database_backups import mariadb, postgresql, redis
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
 from supervisor.model.messages.service import StartService, StopService

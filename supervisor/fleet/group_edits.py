@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from supervisor.fleet.core.comparison import is_edited, is_same_config, is_same_spec
 from supervisor.fleet.core.declaration import ConfigScope
-from supervisor.fleet.core.selection import GroupEdit
+from supervisor.fleet.core.group_comparison import is_edited, is_same_config, is_same_spec
+from supervisor.fleet.core.group_selection import GroupEdit
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -27,7 +27,7 @@ class WantedGroup(Struct, frozen=True, kw_only=True):
     config: str
     scope: ConfigScope
     interim_configs: tuple[str, ...] = ()  # What it gets in the rounds before `config`.
-    is_hurried: bool = False
+    is_hurried: bool = False  # Whether requests fail until it has a new shared secret.
 
     @property
     def group(self) -> ServiceGroup:

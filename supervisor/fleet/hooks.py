@@ -4,7 +4,7 @@ The *declaration* is the fleet file as the ring stores it. The supervisor runs e
 
     Converger        loads and unloads the services of this host's roles
     DepotToken       shares the token for the depot that Stead runs
-    DataKeeper       guards, moves and backs up their data
+    DataKeeper       guards, moves and backs up the services' data
     FleetElectors    changes the hosts that elect each group's leader
     ChangeDriver     starts and undoes the rollouts for an edit of the file
     Publisher        holds the configurations that `stead apply` is about to publish
@@ -30,10 +30,10 @@ from supervisor.fleet.depot_token import DepotToken
 from supervisor.fleet.electors import FleetElectors
 from supervisor.fleet.publisher import Publisher
 from supervisor.fleet.rebooter import Rebooter
-from supervisor.fleet.replacements import DeclaredReplacements
-from supervisor.fleet.secrets.earlier_logins import iter_diverging_secrets
 from supervisor.fleet.secrets.facts import find_stored_name
-from supervisor.fleet.secrets.follower import ReaderFollower
+from supervisor.fleet.secrets.login_rollback_guard import iter_diverging_secrets
+from supervisor.fleet.secrets.reader_follower import ReaderFollower
+from supervisor.fleet.service_replacements import DeclaredReplacements
 
 
 class FleetHooks(FeatureHooks):

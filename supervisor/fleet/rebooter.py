@@ -1,4 +1,15 @@
-"""Reboot this host during the fleet's window if its system needs that (see core/reboots.py)."""
+"""Reboot this host during the fleet's window if its system needs that, one host at a time.
+
+The host announces each stage in a *fact*, its own record in the ring:
+
+1. It is *due* if it needs a reboot, has not had one in this window, and no service would go down.
+2. It *queues* until all other hosts are healthy and none is ahead (core/reboot_rules.py).
+3. Its *departure* waits until each of its groups can spare it.
+4. It stores the ID of its present boot as `rebooted_from`, and reboots. It clears that field once
+its services are healthy again, and the other hosts *await* it until then.
+
+A *symptom* reports a host that does not return, and becomes an incident.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +32,13 @@ from supervisor.cluster.departure.driver import Departure
 from supervisor.cluster.departure.rules import Absence
 from supervisor.cluster.lease.core.lease import Electorate
 from supervisor.cluster.rollout.freeze import describe_freeze
-from supervisor.fleet.core import reboots
+from supervisor.fleet.core import reboot_rules
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import pack, read_document, unpack
-from supervisor.fleet.core.reboots import RebootReport, Surroundings
+from supervisor.fleet.core.reboot_rules import RebootReport, Surroundings
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory import MemoryFile
+from supervisor.fleet.memory_file import MemoryFile
 from supervisor.gossip.messages import MemberId
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.fact_view import read_host_fact
@@ -65,7 +76,7 @@ class Rebooter(SymptomSource):
     def facts(self) -> Mapping[str, bytes]:
         is_rebooting = bool(self._memory.current.rebooted_from)
         report = RebootReport(is_rebooting=True) if is_rebooting else self._queued
-        return {} if report is None else {reboots.FACT_NAME: pack(report)}
+        return {} if report is None else {reboot_rules.FACT_NAME: pack(report)}
 
     async def run(self) -> None:
         host = self._host
@@ -90,7 +101,7 @@ class Rebooter(SymptomSource):
         return bool(self.facts() or self._awaited)
 
     async def _step(self, view: FleetView) -> None:
-        start = reboots.find_window_start(view.declaration.reboots, clock.wall())
+        start = reboot_rules.find_window_start(view.declaration.reboots, clock.wall())
         self._watch_others(view.declaration, is_open=start is not None)
         if self._memory.current.rebooted_from:
             await self._watch_own_reboot()
@@ -117,6 +128,7 @@ class Rebooter(SymptomSource):
         return not reason
 
     def _explain_exclusion(self, declaration: Declaration) -> str:
+        """Return why this host must not reboot unattended, or ""."""
         host, single = self._host, []
         for name, service in host.services.items():
             group = service.spec.service_group
@@ -124,6 +136,7 @@ class Rebooter(SymptomSource):
                 return freeze
             if service.spec.should_run and not service.spec.is_job and self._is_only_copy(service):
                 single.append(name)
+        # A group also goes down if it cannot keep a leader without this host's vote.
         single += [
             group.service
             for group, elector in host.leases.local_electors.items()
@@ -152,7 +165,7 @@ class Rebooter(SymptomSource):
             is_leader = any(service.handover.is_leader for service in host.services.values())
             self._queued, self._queued_at = RebootReport(is_leader=is_leader), clock.now()
         queued_s = clock.now() - self._queued_at
-        reason = reboots.explain_wait(
+        reason = reboot_rules.explain_wait(
             host.sys.member_id, self._queued, queued_s, self._observe(view)
         )
         reason = reason or self._describe_running_job(0.0) or self._describe_client_job()
@@ -215,9 +228,9 @@ class Rebooter(SymptomSource):
     def _iter_reports(self) -> Iterator[tuple[str, str, RebootReport]]:
         """Yield the ID, the name and the report of each other host that has one."""
         host = self._host
-        for member_id in host.records.find_members_with_fact(reboots.FACT_NAME):
+        for member_id in host.records.find_members_with_fact(reboot_rules.FACT_NAME):
             member = host.ring.members.get(member_id)
-            record = read_host_fact(host.records, member_id, reboots.FACT_NAME)
+            record = read_host_fact(host.records, member_id, reboot_rules.FACT_NAME)
             if member is None or member is host.ring.members.me or not (record and record.body):
                 continue
             with suppress(InputError):
@@ -235,6 +248,8 @@ class Rebooter(SymptomSource):
             is_expected = member_id in listed or (
                 is_open and member_id not in declaration.former_hosts
             )
+            # A live host is awaited while it says that it reboots, and a silent one while it is
+            # expected back.
             if not (member_id in rebooting if is_live else is_expected):
                 del self._awaited[member_id]
 
@@ -262,7 +277,7 @@ class Rebooter(SymptomSource):
     async def _watch_own_reboot(self) -> None:
         memory, host = self._memory.current, self._host
         if (await host.holder.hello()).boot_id == memory.rebooted_from:
-            if clock.wall() >= memory.rebooted_at + reboots.RETURN_S:
+            if clock.wall() >= memory.rebooted_at + reboot_rules.RETURN_S:
                 self._abandon_reboot("has had no effect")
             return
         is_healthy = all(
@@ -272,7 +287,7 @@ class Rebooter(SymptomSource):
         )
         if not is_healthy or host.spec_errors:
             self._unhealthy_at = clock.now()
-        elif clock.now() >= self._unhealthy_at + reboots.HEALTHY_S:
+        elif clock.now() >= self._unhealthy_at + reboot_rules.HEALTHY_S:
             self._memory.save(rebooted_from="")
             self._log("the host is healthy after its reboot")
 
@@ -290,7 +305,7 @@ class Rebooter(SymptomSource):
                 item.since,
             )
             for item in self._awaited.values()
-            if clock.wall() >= item.since + reboots.RETURN_S
+            if clock.wall() >= item.since + reboot_rules.RETURN_S
         ]
         if self._problem:
             name, since = self._host.sys.hostname, self._memory.current.rebooted_at

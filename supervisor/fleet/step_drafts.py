@@ -14,6 +14,9 @@ another group, because the file has changed its `group`, version 0 means its sta
 
 The step's *direction* says whether it adds, updates, reverts or stops the service. The order of the
 steps follows from their directions and binds, and replaces the stage 0 of a draft.
+
+A group gets further steps, one in each later *round*, if it needs interim configurations, as when a
+server first accepts a second password and then drops the old one.
 """
 
 from __future__ import annotations
@@ -31,11 +34,11 @@ from supervisor.base import clock
 from supervisor.cluster.rollout.core.fleet_mark import StepState
 from supervisor.fleet.core.change import GroupStep, StepProgress
 from supervisor.fleet.core.change_building import StepDraft
-from supervisor.fleet.core.comparison import is_same_config, is_same_spec
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.ordering import Direction
-from supervisor.fleet.core.releases import GroupState, is_going_back
-from supervisor.fleet.core.state import Convergence
+from supervisor.fleet.core.group_comparison import is_same_config, is_same_spec
+from supervisor.fleet.core.release_choice import GroupState, is_going_back
+from supervisor.fleet.core.rollout_order import Direction
+from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.group_edits import WantedGroup, is_new_service
 from supervisor.model.groups.config import (
@@ -186,6 +189,7 @@ class StepPreparation:
             base_release=str(good_release) if good_release is not None else None,
             is_addition=is_addition,
             enters_group=self.enters_group or (self._inherits_base() and self._entered_group()),
+            # A hurried step barely waits for healthy members, so it must keep release and spec.
             is_hurried=self._wanted.is_hurried and keeps_release and self._keeps_spec(),
             servers=servers if has_hosts else (),
             newest_version=self._host.group_configs.current_version(self._group),

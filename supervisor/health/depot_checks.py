@@ -1,6 +1,9 @@
 """Find the releases that a fleet's depot lacks. A new host could not install them.
 
 `stead apply` asks for them so that it can upload them again. The fleet's verdict needs them too.
+
+The *depot* serves the packages. A group's *good* release is the one with which a new member starts.
+A service has its *own source* if its spec names another depot or a channel.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
-from supervisor.fleet.core.releases import is_bundled
+from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.planning_messages import CheckDepot
 from supervisor.health.core.evidence import DepotState

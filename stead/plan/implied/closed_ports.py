@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from stead.missing_lines import MissingLine
 from stead.plan.data_and_backups import name_package
 from stead.plan.implied.inputs import Inputs
-from supervisor.fleet.core.data_states import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.reverse_proxy import WEB_SERVER
 
 

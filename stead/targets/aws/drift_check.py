@@ -28,7 +28,7 @@ from stead.targets.aws.core.role_drift import (
 )
 from stead.targets.cloud import Instance
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
-from supervisor.fleet.core.state import Problem
+from supervisor.fleet.core.status_types import Problem
 from supervisor.health.core.observations import ProblemKind
 from supervisor.model.verdict import Level
 

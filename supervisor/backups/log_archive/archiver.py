@@ -2,6 +2,16 @@
 
 Streaming, saving, base backups and retention fail and retry independently. For example, the spool
 is still saved while the server is down.
+
+    server --receiver (pg_receivewal)--> spool (a local directory) --save--> repository at a *place*
+    server --base backup (pg_basebackup)-----------------------------------> the same repository
+
+- The *log* is the write-ahead log. A *piece* is a run of its segments, saved again as it grows.
+- A *chain* is an unbroken stream of the log. A gap, another server or place, or a new *generation*
+  of the data after a restore begins another chain, which needs its own base backup.
+- A chain's `mark` is the position (LSN) and time up to which the spool has the log, `pending` is
+  one that the receiver has yet to reach, and `saved` is how far the repository has it.
+- *Garbage* is data that a failed transfer has left in the repository.
 """
 
 from __future__ import annotations
@@ -23,17 +33,13 @@ from msgspec.structs import replace
 from steadlib.cli.console import say, warn
 from steadlib.errors import ServiceError, SteadError, StorageError, UnavailableError, with_next
 from steadlib.files import walk, write_atomic
-from supervisor.backups.log_archive import locks, server, transfers
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.disk_guard import DiskGuard, compute_reserve
+from supervisor.backups.log_archive import cleanup_locks, server_access, transfers
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.transfers import Transfer
-from supervisor.backups.log_catalog import (
-    SUPERSEDED_GRACE_S,
-    LogEntry,
-    choose_expired,
-    find_former_piece,
-    list_recoveries,
-)
+from supervisor.backups.log_catalog import LogEntry, find_former_piece, list_recoveries
+from supervisor.backups.log_retention import SUPERSEDED_GRACE_S, choose_expired
 from supervisor.backups.log_rules import (
     RECEIVER_FAILURES_MAX,
     Chain,
@@ -41,7 +47,6 @@ from supervisor.backups.log_rules import (
     ServerAddress,
     is_too_large,
 )
-from supervisor.backups.programs import DiskGuard, compute_reserve
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
@@ -70,7 +75,7 @@ class Pace(Struct, frozen=True):
 DEFAULT_PACE: Final = Pace()
 
 
-class Duty(Struct):
+class RetriedTask(Struct):
     """A recurring task, which backs off exponentially while it fails."""
 
     retry_s: float
@@ -99,7 +104,7 @@ class Duty(Struct):
 
 
 class Archiver:
-    """The archiver of one server. That of a group's leader has a `lease_file` (see locks.py)."""
+    """The archiver of one server. A group's leader has a `lease_file` (see cleanup_locks.py)."""
 
     def __init__(
         self,
@@ -109,7 +114,7 @@ class Archiver:
         lease_file: Path | None = None,
     ) -> None:
         self._host, self._find_server, self._pace = host, find_server, pace
-        self._lease_file, self._takeover_at = lease_file, clock.now() + locks.TAKEOVER_S
+        self._lease_file, self._takeover_at = lease_file, clock.now() + cleanup_locks.TAKEOVER_S
         self._stop = threading.Event()
         self._pruned_at = clock.now()
         self._spool, self._state = host.open_spool(), host.read_state()
@@ -118,10 +123,10 @@ class Archiver:
         self._receiver_failures = 0
         self._is_receiving = self._has_garbage = self._lacks_room = False
         self._clock_offset_s: float | None = None  # How far this host is ahead of the server.
-        self._streaming = Duty(POLL_S / 2, pace.reading_s / 2)
-        self._saving = Duty(POLL_S, pace.save_s)
-        self._base_backups = Duty(pace.reading_s, BASE_RETRY_MAX_S)
-        self._retention = Duty(pace.save_s, BASE_RETRY_MAX_S)
+        self._streaming = RetriedTask(POLL_S / 2, pace.reading_s / 2)
+        self._saving = RetriedTask(POLL_S, pace.save_s)
+        self._base_backups = RetriedTask(pace.reading_s, BASE_RETRY_MAX_S)
+        self._retention = RetriedTask(pace.save_s, BASE_RETRY_MAX_S)
 
     def run(self, stop: threading.Event) -> None:
         self._stop = stop
@@ -140,7 +145,7 @@ class Archiver:
     def _may_clean_up(self) -> bool:
         if self._lease_file is None:
             return True
-        return not self._stop.is_set() and locks.is_renewed(self._lease_file)
+        return not self._stop.is_set() and cleanup_locks.is_renewed(self._lease_file)
 
     def _take_over(self, repository: LogRepository) -> bool:
         """Remove a former leader's lock, or return False if its restic may still be running."""
@@ -162,13 +167,13 @@ class Archiver:
     def _step(self) -> None:
         with self._streaming.attempt():
             self._stream()
-        for duty, action in (
+        for task, action in (
             (self._base_backups, self._finish_base),
             (self._saving, self._save),
             (self._retention, self._expire),
             (self._base_backups, self._start_base),
         ):
-            with duty.attempt():
+            with task.attempt():
                 if (chain := self._spool.read_chain()) is not None:
                     action(chain)
         self._write_state()
@@ -188,7 +193,7 @@ class Archiver:
         if not address.host and (self._receiver is None or self._streaming.failures):
             self._host.prepare_server(address)
         client, chain = self._host.connect(address), self._spool.read_chain()
-        reading = server.read_position(client, chain.id if chain else "")
+        reading = server_access.read_position(client, chain.id if chain else "")
         self._clock_offset_s = clock.wall() - reading.mark.at
         if (
             chain is None
@@ -262,7 +267,8 @@ class Archiver:
         self._receiver = self._base = None
 
     def _save(self, chain: Chain) -> None:
-        """Save the spool. In the default location, the log is no safer than in the spool."""
+        """Save the spool if that is due, or if its piece is full."""
+        # The default location is on this host's disk, where the log is no safer than in the spool.
         is_behind = (chain.pending or chain.mark).lsn != chain.saved.lsn or not self._is_receiving
         is_wanted = chain.place != DEFAULT_LOCATION and chain.is_restorable and is_behind
         is_due = self._saving.is_due and (is_wanted or self._saving.failures)
@@ -300,6 +306,7 @@ class Archiver:
 
     def _expire(self, chain: Chain) -> None:
         """Apply the retention policy, and ask for a base backup if the chain has lost its own."""
+        # A full disk can stop the receiver, so expiry runs early once, after its repeated failures.
         is_stalled = not self._is_receiving and self._streaming.failures == RECEIVER_FAILURES_MAX
         if self._base is not None or not (self._retention.is_due or is_stalled):
             return
@@ -314,7 +321,7 @@ class Archiver:
         if repository.is_in_use():  # A leader that was lost during a save has left a shared lock.
             self._retention.due_at = clock.now() + IN_USE_RETRY_S
             return
-        guard = locks.CleanupGuard(self._may_clean_up)
+        guard = cleanup_locks.CleanupGuard(self._may_clean_up)
         self._write_state()
         if self._has_garbage:
             repository.check_and_repair(guard)
@@ -349,12 +356,12 @@ class Archiver:
             protected = chain.find_protected_time(counts_spool=counts_spool)
             if protected and self._clock_offset_s is not None:
                 state = replace(state, until=protected + self._clock_offset_s)
-        duties = (self._saving, self._streaming, self._base_backups, self._retention)
+        tasks = (self._saving, self._streaming, self._base_backups, self._retention)
         self._state = replace(
             state,
             updated=clock.wall(),
             is_saving_base=self._base is not None,
-            problem=next((duty.problem for duty in duties if duty.problem), ""),
+            problem=next((task.problem for task in tasks if task.problem), ""),
         )
         with suppress(SteadError, OSError):  # An outdated state is reported too.
             content = msgspec.json.encode(self._state)

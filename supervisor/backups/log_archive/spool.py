@@ -2,6 +2,11 @@
 
 The archiver and a restore both save the spool, so the restore also gets the last commits if the
 archiver is not running. They hold the spool's lock while they use its chain.
+
+The *log* is PostgreSQL's write-ahead log, and the *receiver* is pg_receivewal. The spool's segments
+are saved together as one *piece*, again and again, until that is full and they are deleted. The
+*chain*, in `chain.json`, records how far this unbroken stream is received (`mark`) and `saved`. A
+*reading* is the server's report of its own position and of the receiver's.
 """
 
 from __future__ import annotations
@@ -24,12 +29,13 @@ from msgspec.structs import replace
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from supervisor.backups import log_rules
-from supervisor.backups.log_archive import server
+from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.log_archive import server_access
 from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import LogEntry, parse_identity
 from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Reading
 from supervisor.backups.log_timelines import name_segment
-from supervisor.backups.programs import DiskGuard, ProgramRunner
+from supervisor.backups.programs import ProgramRunner
 
 SEGMENT_FILE: Final = re.compile(r"[0-9A-F]{24}(\.partial)?")
 CATCH_UP_S: Final = 4.0
@@ -91,13 +97,13 @@ class Spool:
         """Wait briefly until the receiver, if it is connected, has all commits up to now."""
         deadline = time.monotonic() + CATCH_UP_S
         with suppress(ServiceError):
-            first = reading = server.read_position(client, chain.id)
+            first = reading = server_access.read_position(client, chain.id)
             while chain.is_continued_by(reading) and reading.received:
                 chain = self.record(chain, reading)
                 if chain.mark.at >= first.mark.at or time.monotonic() > deadline:
                     break
                 time.sleep(CATCH_UP_POLL_S)
-                reading = server.read_position(client, chain.id)
+                reading = server_access.read_position(client, chain.id)
         return chain
 
     def save(self, chain: Chain, repository: LogRepository) -> Chain:

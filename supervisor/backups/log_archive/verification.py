@@ -1,11 +1,15 @@
-"""The part of the weekly restore test that replays the data host's log archive."""
+"""The part of the weekly restore test that replays the data host's log archive.
+
+Only a replay shows that the archived write-ahead log is usable. The *spool* has the log that is not
+saved yet, and its *chain* records the archiver's progress, including its last base backup.
+"""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError, ServiceError, UnavailableError
-from supervisor.backups.log_archive.host import ArchiveHost
+from supervisor.backups.log_archive.archive_host import ArchiveHost
 from supervisor.backups.log_archive.replay import replay
 from supervisor.backups.log_catalog import choose_recovery
 from supervisor.backups.programs import ProgramRunner

@@ -1,4 +1,9 @@
-"""Back up a fleet's service, and archive its log if it is PostgreSQL."""
+"""Back up a fleet's service, and archive its log if it is PostgreSQL.
+
+The *log* is the write-ahead log, and the *place* is the backup location. A task's `saved`, `tested`
+and `dumped` are the times of the group's last backup, restore test and full dump, which another
+host may have made. Its `owner` names this host's copy of the data, and its `checkpoint` dates that.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +15,14 @@ from msgspec.structs import replace
 
 from steadlib.errors import NotFoundError
 from supervisor.backups import databases
-from supervisor.backups.backup_job import Subject, record_run, run_steps
-from supervisor.backups.backup_settings import APPLICATION
+from supervisor.backups.backup_job import record_run, run_steps
+from supervisor.backups.backup_manifest import APPLICATION
+from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
 from supervisor.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
-from supervisor.backups.worker.workspace import (
+from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
     get_place,

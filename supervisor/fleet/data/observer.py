@@ -1,4 +1,10 @@
-"""Observe one service's data on this host, for the rules in core/data_states.py."""
+"""Observe one service's data on this host, for the rules in core/data_start_rules.py.
+
+The result says what the ring knows and what the data directory has. Each restore or move begins a
+new *generation* of the data: `known` is the latest one, and `held` is that of this directory. A
+*holder* is a host with the latest one. A directory's *mark* is an extended attribute that names its
+generation. The *founder* is a leader all of whose fellow members are empty.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +17,7 @@ from typing import Any, Final
 
 from hart.runtime.database_data import get_major_version, read_postgresql_version
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, is_data_dir_empty
-from supervisor.fleet.core.data_states import (
+from supervisor.fleet.core.data_start_rules import (
     DATA_SERVERS,
     HOST_BOUND_PACKAGES,
     Leader,

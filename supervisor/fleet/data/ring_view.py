@@ -16,14 +16,14 @@ from msgspec import Struct
 
 from supervisor.api.host import Host
 from supervisor.fleet import role_key
-from supervisor.fleet.core import backup_rules, reports
+from supervisor.fleet.core import backup_rules, host_reports
 from supervisor.fleet.core.data_reports import (
     FIRST_GENERATION,
     CopyRequest,
     DataReport,
     Generation,
 )
-from supervisor.fleet.core.data_states import Holder
+from supervisor.fleet.core.data_start_rules import Holder
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.fleet.data.records import DataRecords
 from supervisor.gossip.messages import MemberHealth
@@ -194,7 +194,7 @@ class RingView:
         """Return whether a host is meant to run the service. Without a file, every host is."""
         if self.declared is None:
             return "." in self.name
-        report = reports.read_report(self.host.records, bytes.fromhex(member_id))
+        report = host_reports.read_report(self.host.records, bytes.fromhex(member_id))
         roles = self.declaration.list_roles(member_id, report.claimed_roles if report else ())
         return not set(roles).isdisjoint(self.declared.roles)
 
@@ -207,12 +207,14 @@ class RingView:
         """
         roles = set(self.declared.roles if self.declared else ())
         count = sum(not roles.isdisjoint(host.roles) for host in self.declaration.hosts.values())
+        # Without a [role] table, hosts that have claimed the role count once they have the data.
         if roles and roles.isdisjoint(self.declaration.roles):
             holders = {member_id for member_id, _ in self.iter_holdings()} | {self.own_id}
             count = max(count, sum(map(self.is_assigned, holders)))
         for role in roles.intersection(self.declaration.roles):
             aws = self.declaration.get_aws_settings(role)
             is_single = aws.get("hosts") == 1 and "scale_cpu" not in aws
+            # Any role that can grow counts as two hosts, which is enough for the result.
             count += 1 if is_single else 2
         return count > 1
 

@@ -6,6 +6,8 @@
   can restart until then, and the change can be rolled back.
 - A host that has left the file is not waited for if it is unreachable or runs the service by hand.
 - A secret never loses its last reachable reader, because its value could not be passed on.
+
+A *reader* is a host for whose public key a secret is encrypted. Only a reader can pass a secret on.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from msgspec import Struct
 
 from supervisor.fleet.core.backup_rules import get_reading_service
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SIGNING_SECRET_NAME, URL_SECRET_NAME

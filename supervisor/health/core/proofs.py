@@ -1,6 +1,10 @@
 """Find the evidence that a requirement is met, once nothing has been observed against it.
 
 The absence of a failure proves nothing. A requirement without evidence yields an observation too.
+
+A *requirement* is one thing that the fleet file demands, and its `need` is its kind. An
+*observation* is one thing that is wrong or, for a *doubt*, unverified. For example, "web1 can
+connect to db" is proved only if the report of web1 lists that requirement's digest as `passed`.
 """
 
 from __future__ import annotations
@@ -11,15 +15,16 @@ from typing import Final, assert_never
 from msgspec.structs import replace
 
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.state import Convergence, FleetHost
+from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.health.core.evidence import Evidence, SecretState
 from supervisor.health.core.observations import Observation, ProblemKind
-from supervisor.health.core.problems import UPGRADE_ADVICE
+from supervisor.health.core.problem_summaries import UPGRADE_ADVICE
 from supervisor.health.core.requirements import Need, Requirement
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.spec.spec import ServiceSpec
 from supervisor.model.verdict import PROCESS_FAILURES, judge_member
 
+# Stead 0.5.0 has no checks for these, so its silence proves nothing.
 UNTESTED_BY_LAST_RELEASE: Final = (Need.BIND, Need.GUARDS)
 
 type Proof = float  # The Unix time of the evidence.

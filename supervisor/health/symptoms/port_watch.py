@@ -2,6 +2,8 @@
 
 A host cannot test its own firewall, so the hosts test each other. A port that has never been open
 to this host is no failure, because a firewall may admit only a load balancer.
+
+A closed port is a *symptom*, which becomes an incident once it has lasted for REPORT_AFTER_S.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from steadlib.errors import SteadError
 from steadlib.files import write_atomic
 from supervisor.base import clock
 from supervisor.gossip.membership.members import RingMember
-from supervisor.health.symptoms.core.service_problems import PORT_TOPIC
+from supervisor.health.symptoms.core.crash_and_error_rules import PORT_TOPIC
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import IncidentKind, Symptom
 from supervisor.service import site_probe
