@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from stead.apply.line_format import build_json_rows, show_plan_lines
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone
 from stead.apply.service_summary import describe_services, list_other_addresses
 from stead.files.fleet_file import FleetFile
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.host_setup import HostSetup
-from stead.plan.line_format import build_json_rows, show_plan_lines
 from stead.plan.lines import RECORD_ACTION, PlanLine
 from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, warn
 from steadlib.cli.invocation import describe_running_time

@@ -20,6 +20,7 @@ from contextlib import ExitStack, closing
 
 from stead.apply.confirmation import confirm
 from stead.apply.file_validation import review_file
+from stead.apply.line_format import build_json_rows, show_plan_lines
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.build_machines import BuildMachines
@@ -36,7 +37,6 @@ from stead.plan.data_and_backups import (
     refuse_unprotected_data,
 )
 from stead.plan.host_setup import HostSetup, OwnStack
-from stead.plan.line_format import build_json_rows, show_plan_lines
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from stead.targets.aws import instance_lifecycle, stack_lines

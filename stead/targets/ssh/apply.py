@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from stead.apply.backup_keys import list_available_keys, refuse_unkept_key
 from stead.apply.confirmation import confirm
 from stead.apply.file_validation import review_file
+from stead.apply.line_format import show_plan_lines
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.build_machines import BuildMachines
@@ -23,7 +24,6 @@ from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.host_setup import HostSetup
-from stead.plan.line_format import show_plan_lines
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from stead.targets.cloud import RingKeyCopy

@@ -5,10 +5,10 @@ import shlex
 
 import pytest
 
+from stead.apply.line_format import build_json_rows, show_plan_lines
 from stead.cli.fleet_commands import CommandLine, is_local_command
 from stead.files.env_option import Selector, repeat_in_hints
 from stead.hosts.login import Login
-from stead.plan.line_format import build_json_rows, show_plan_lines
 from stead.plan.lines import PlanLine, plan_risk
 from steadlib.cli.console import hint_rewriters, say, show_fields, show_json, show_lines
 from supervisor.base.finding import FindingLevel, HostFinding

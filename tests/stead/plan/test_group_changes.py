@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from stead.plan.declaration import declare_as_written
 from stead.plan.group_changes import plan_groups
 from stead.plan.host_setup import HostSetup
-from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.apply_outcome import Finding, Kind
+from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.group_comparison import Standing
 from supervisor.fleet.core.group_selection import GroupEdit, OpenChange
 from supervisor.fleet.messages import GroupRequest

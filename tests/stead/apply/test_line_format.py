@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stead.plan.line_format import describe_changes
+from stead.apply.line_format import describe_changes
 from stead.plan.lines import PlanLine
 from steadlib.errors import FormatError
 from supervisor.model.messages.config_view import KeyChange
