@@ -1,4 +1,4 @@
-"""The lines in which a fleet's plan tells the user what its steps do. apply/line_format.py prints them.
+"""The lines in which a fleet's plan tells the user what its steps do.
 
 Without a terminal, a line that removes something, grants access or accepts a risk needs `--yes`.
 """
