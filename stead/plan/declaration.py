@@ -102,7 +102,10 @@ def list_origin_keys(fleet: FleetFile, records: Records) -> tuple[str, ...]:
 
 
 def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[str, ...]:
-    """Return the hosts that have left the file, but are still members or can read a secret."""
+    """Return the hosts that have left the file, but are still members or can read a secret.
+
+    `list_pinned` returns the member IDs of the hosts that a declaration or a layout lists.
+    """
     previous = state.fleet.declaration
     secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
     remaining = set(state.members).union(*(secret.readers for secret in secrets))
@@ -124,11 +127,15 @@ def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
 
 
 def build_data(fleet: FleetFile, state: RingState) -> dict[str, DeclaredData]:
-    """Return the data settings by service. A `source` is a former name, from `data-from`."""
+    """Return the data settings by service. A `source` is a former name, from `data-from`.
+
+    After `db` is renamed to `store`, `store` keeps the source `db` although the file drops
+    `data-from`. If a revert brings `db` back, it gets the source `store`, so the data moves back.
+    """
     previous = state.fleet.declaration
-    # A rename stays declared when the file drops `data-from`, and its revert moves the data back.
-    sources = {data.source: name for name, data in previous.data.items()}
-    sources |= {name: data.source for name, data in previous.data.items() if data.source}
+    former_names = {name: data.source for name, data in previous.data.items() if data.source}
+    later_names = {former: name for name, former in former_names.items()}
+    sources = later_names | former_names
     declared = {}
     for name, service in sorted(fleet.services.items()):
         source = sources.get(name, "") if service.data.source is None else service.data.source
@@ -156,5 +163,5 @@ def _list_receiving_keys(
     if not (recorded or source or has_new_roles):
         return ()
     keys = filter(None, map(state.facts.role_keys.get, roles))
-    # Only a host with a role key can look the others up.
+    # The host that has described the ring knows all roles' keys only if it has one itself.
     return tuple(sorted(key.public_key for key in keys)) if state.facts.has_role_key else recorded

@@ -108,7 +108,7 @@ class Rebooter(SymptomSource):
         elif start is None or not await self._is_due(view.declaration, start):
             self._queued = None
             self._cancel_departure()
-        elif reason := self._find_wait_reason(view):
+        elif reason := self._prepare_reboot(view):
             self._log(f"the host needs a reboot, and waits: {reason}")
         else:
             await self._reboot()
@@ -136,7 +136,8 @@ class Rebooter(SymptomSource):
                 return freeze
             if service.spec.should_run and not service.spec.is_job and self._is_only_copy(service):
                 single.append(name)
-        # A group also goes down if it cannot keep a leader without this host's vote.
+        # A group also goes down if it cannot keep a leader without this host's vote. With a
+        # tiebreaker, the last leader of two electors may continue alone.
         single += [
             group.service
             for group, elector in host.leases.local_electors.items()
@@ -153,13 +154,16 @@ class Rebooter(SymptomSource):
         """Return whether no other host has a service. Stead's own, such as the depot, can wait."""
         if service.spec.ident.origin == BUNDLED_ORIGIN:
             return False
-        return all(
-            member.sys.member_id == self._host.sys.member_id or member.is_removed
-            for member in self._host.census.members(service.spec.service_group)
-            if member.state != ServiceState.DOWN or not member.is_reachable
-        )
+        for member in self._host.census.members(service.spec.service_group):
+            is_other = member.sys.member_id != self._host.sys.member_id and not member.is_removed
+            # A member whose host is away may only be rebooting, and is waited for instead.
+            is_stopped = member.state == ServiceState.DOWN and member.is_reachable
+            if is_other and not is_stopped:
+                return False
+        return True
 
-    def _find_wait_reason(self, view: FleetView) -> str:
+    def _prepare_reboot(self, view: FleetView) -> str:
+        """Queue up, and then hand over the leases. Return what the host still waits for."""
         host = self._host
         if self._queued is None:
             is_leader = any(service.handover.is_leader for service in host.services.values())
@@ -248,9 +252,9 @@ class Rebooter(SymptomSource):
             is_expected = member_id in listed or (
                 is_open and member_id not in declaration.former_hosts
             )
-            # A live host is awaited while it says that it reboots, and a silent one while it is
-            # expected back.
-            if not (member_id in rebooting if is_live else is_expected):
+            is_about_to_reboot = is_live and member_id in rebooting
+            is_on_its_way_back = not is_live and is_expected
+            if not (is_about_to_reboot or is_on_its_way_back):
                 del self._awaited[member_id]
 
     async def _reboot(self) -> None:

@@ -26,7 +26,7 @@ from supervisor.base.text import shorten_line
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.document import Document
 from supervisor.fleet.core.service_statuses import REASON_MAX
-from supervisor.health import port_checks, process_checks, protection_checks
+from supervisor.health import isolation_checks, port_checks, process_checks
 from supervisor.health.bind_checks import BindChecks
 from supervisor.health.core.evidence import CheckReport
 from supervisor.health.core.requirements import (
@@ -97,7 +97,7 @@ class HostChecks:
         """Return a requirement's findings, or None if its service is not ready for the test."""
         host, need = self._host, requirement.need
         if need is Need.FIREWALL:
-            return list(protection_checks.check_firewall(host, self._list_services()))
+            return list(isolation_checks.check_firewall(host, self._list_services()))
         if need is Need.TUNNEL:
             return self._check_tunnel()
         if need is Need.SITE:
@@ -119,7 +119,7 @@ class HostChecks:
             declared = self._declaration.services[service.name].parse()
             if service.spec.private_network != declared.private_network:
                 return None  # Its rollout has yet to succeed, which the settings' check reports.
-        return list(protection_checks.check_tunnel(self._host, self._declaration, services))
+        return list(isolation_checks.check_tunnel(self._host, self._declaration, services))
 
     def _check_running(self, need: Need, service: Service) -> Iterable[Finding]:
         if need is Need.PROCESSES:
@@ -127,7 +127,7 @@ class HostChecks:
         if need is Need.PORTS:
             return port_checks.check_addresses(service, self._listeners)
         assert need is Need.CONFINEMENT, need
-        return protection_checks.check_confinement(service)
+        return isolation_checks.check_confinement(service)
 
     def _list_services(self) -> list[Service]:
         names = self._declaration.list_services(self._roles)

@@ -34,7 +34,12 @@ def tear_down(
     yes: bool,
     kills: KillReport | None = None,
 ) -> tuple[list[str], list[str]]:
-    """Return the instances that were terminated, and a description of what is kept."""
+    """Return the instances that were terminated, and a description of what is kept.
+
+    After the confirmation, running jobs get `wait_s` to finish. The services that use a database
+    then stop before it does, and the stacks are deleted. `kills` collects the processes that did
+    not stop in time, for a caller that reports them.
+    """
     with closing(Account(fleet)) as account:
         current = FleetStacks(account, fleet.name, may_wait=True)
         instances = list(list_instances(account, fleet))
@@ -44,7 +49,7 @@ def tear_down(
                 "belong to a stack that stead apply has not created",
                 next="delete it with the tool that has created it",
             )
-        for name in (current.hosts_name, current.data_name):
+        for name in (current.hosts_name, current.data_name):  # Such a stack has no resources.
             cloudformation.delete_if_uncreated(account, name, fleet.name)
         if current.hosts is None and current.data is None:
             warn(f"{account} has no stack of the fleet {fleet.name}, so nothing is deleted")
@@ -61,7 +66,7 @@ def tear_down(
         else:
             kept = data
         with ExitStack() as logins:
-            jobs = running_jobs.Scope({}, wait_s)
+            jobs = running_jobs.Scope({}, wait_s)  # Its `services` are keyed by their host.
             if instances and wait_s:
                 jobs = find_jobs(account, fleet, logins, wait_s)
             plan[:0] = running_jobs.plan(jobs)
@@ -84,7 +89,7 @@ def find_jobs(
     """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
         connections = logins.enter_context(instance_lifecycle.connect(account, fleet))
-        connections.lock_fleet([connections.contact], "down")
+        connections.lock_fleet([connections.contact], "down")  # No apply may run meanwhile.
         return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
         raise UnavailableError(

@@ -11,9 +11,13 @@ from supervisor.fleet.core.status_types import Problem
 
 
 class SshClient:
-    """The control socket of one host. Without `host`, that is the first host that responds."""
+    """A `steadlib.cli.invocation.Client` that reaches one host's control socket over SSH.
 
-    has_logins = True
+    Without `host`, messages name the fleet's file in its place, and `Connections.relay` sends the
+    requests to the first host that responds.
+    """
+
+    has_logins = True  # Root logins make an operator's token unnecessary.
 
     def __init__(self, connections: Connections, host: str = "") -> None:
         self._connections, self.host = connections, host or connections.fleet.source
@@ -24,8 +28,10 @@ class SshClient:
     def call(
         self, request: Mapping[str, object], say: ProgressCallback, on_part: PartCallback
     ) -> Any:
+        """Return the reply. `say` gets progress messages, and `on_part` a streamed reply."""
         return self._connections.relay(self.host, request, say, on_part)
 
     def check_stack(self) -> list[Problem] | None:
+        """Return what is wrong with the fleet's AWS stacks, or None if it has none."""
         cloud = self._connections.cloud
         return cloud.check_stack() if cloud is not None else None
