@@ -32,6 +32,7 @@ from stead.plan.fleet_setting_changes import plan_settings
 from stead.plan.group_changes import GroupPlan, add_rounds, plan_groups
 from stead.plan.host_changes import list_host_findings, plan_hosts, suggest_members
 from stead.plan.host_setup import HostSetup
+from stead.plan.leaving_leaders import refuse_leaving_leaders
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.plan_steps import PublishRevision, ShownStep, Step
 from stead.plan.port_conflicts import find_successors
@@ -92,7 +93,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     check_renames(fleet, new, state)
     secrets = plan_secrets(inputs.secrets)
     preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
-    overlaps = plan_overlaps(inputs.secrets, {name: item.config for name, item in verdicts.items()})
+    configs = {name: verdict.config for name, verdict in verdicts.items()}
+    refuse_leaving_leaders(new, state, configs)
+    overlaps = plan_overlaps(inputs.secrets, configs)
     groups = add_rounds(plan_groups(fleet, new, state, verdicts, retry=inputs.retry), overlaps)
     electors = plan_electors(fleet, new, state)
     publication = _plan_publication(inputs, secrets, groups, electors)

@@ -15,6 +15,7 @@ from steadlib.errors import SteadError
 from steadlib.messages import from_plain
 from supervisor.gossip.engine.core.record_exchange import is_terminated
 from supervisor.gossip.keys import key_rotation
+from supervisor.gossip.keys.expulsion import is_locked_out
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.keys.key_rotation import RingKeys
 from supervisor.gossip.membership.members import Members
@@ -31,6 +32,13 @@ class AbsentMember(NamedTuple):
     id: MemberId
     name: str
     key_id: bytes
+
+
+def read_primary_key_id(records: Records, member: MemberId) -> bytes:
+    """Return the ID of the ring key with which a member says that it encrypts, or b""."""
+    fact = read_host_fact(records, member, key_rotation.FACT)
+    usage = key_rotation.collect_key_usage([(member, fact.body if fact is not None else None)])
+    return usage[member].primary if member in usage else b""
 
 
 class AbsentMembers:
@@ -59,14 +67,12 @@ class AbsentMembers:
             is_live = member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
             if is_live or is_terminated(records, member):
                 rows.pop(member.id, None)
-            elif (fact := read_host_fact(records, member.id, key_rotation.FACT)) is not None:
-                for uses in key_rotation.collect_key_usage([(member.id, fact.body)]).values():
-                    rows[member.id] = AbsentMember(
-                        member.id, member.announcement.name, uses.primary
-                    )
-        keys = read_key_document(records)
-        for expelled in keys.expelled if keys is not None else ():
-            rows.pop(expelled, None)
+            elif key_id := read_primary_key_id(records, member.id):
+                rows[member.id] = AbsentMember(member.id, member.announcement.name, key_id)
+        if (keys := read_key_document(records)) is not None:
+            rows = {
+                row.id: row for row in rows.values() if not is_locked_out(keys, row.id, row.key_id)
+            }
         self.by_id = dict(list(rows.items())[-ABSENT_MAX:])
         return self.by_id != self._saved
 
@@ -76,7 +82,7 @@ class AbsentMembers:
         return {
             row.id: row
             for row in self.by_id.values()
-            if row.key_id in key_ids and row.id not in keys.expelled
+            if row.key_id in key_ids and not is_locked_out(keys, row.id, row.key_id)
         }
 
     def save(self) -> None:

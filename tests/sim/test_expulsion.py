@@ -5,6 +5,7 @@ automatically, even if it is offline at the time. Hosts are named h1, h2 and so 
 """
 
 import json
+import shutil
 
 import pytest
 
@@ -260,3 +261,39 @@ def test_one_of_60_hosts_is_expelled_within_ten_seconds(fleet, monkeypatch):
     # All 59 remaining hosts have switched to the new key within ten seconds.
     assert (len(reply["members"]), max(switched_at) <= 10) == (59, True)
     assert get_keys(hosts[-1]).isdisjoint(get_keys(hosts[0]))
+
+
+def readmit(fleet, member, host):
+    """Expel a host, and give it the new key by hand, as `stead apply` does for a restored line."""
+    run(member, "ring", "expel", host.name)
+    host.shut_down()
+    fleet.until("it is off", lambda: not host.is_powered)
+    for path in member.root.keys.glob("*.sym.key"):
+        shutil.copy(path, host.root.keys)
+    host.power_on()
+    fleet.until("it is back", lambda: len(member.internals.ring.list_peers()) == 3, within_s=120)
+    fleet.wait(20)
+
+
+def test_the_members_follow_an_expulsion_by_a_host_that_was_admitted_again(fleet):
+    a, b, returned, stolen = fleet.add_hosts(4)
+    fleet.wait(10)
+    readmit(fleet, a, returned)
+
+    run(returned, "ring", "expel", stolen.name)
+
+    assert_locked_out(fleet, [stolen], [a, b, returned])
+
+
+def test_a_host_that_was_admitted_again_can_miss_the_next_expulsion(fleet):
+    a, b, returned, stolen = fleet.add_hosts(4)
+    fleet.wait(10)
+    readmit(fleet, a, returned)
+    returned.power_off()
+    fleet.wait(60)
+
+    a.send_command("ring expel", member=stolen.name, wait_s=0)
+    fleet.wait(30)
+    returned.power_on()
+
+    assert_locked_out(fleet, [stolen], [a, b, returned])

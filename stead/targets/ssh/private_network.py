@@ -126,7 +126,7 @@ class SshNetwork:
             warn(str(error))
             self._broken_link = error
 
-    @show_still_running("the services that leave the private network")
+    @show_still_running("the wait for the clients' new addresses")
     def _await_clients(self) -> None:
         """Wait until the clients have restarted with their servers' ring addresses."""
         hosts, busy_at = self._open(self._entries), time.monotonic()

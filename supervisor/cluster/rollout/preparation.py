@@ -54,6 +54,7 @@ SPEC_TIMEOUT_S: Final = 90.0
 # The initial and maximum retry delay. The backoff keeps a thousand hosts from contacting an
 # unavailable depot every second.
 RETRY_BACKOFF_S: Final = (1.0, 60.0)
+GOSSIP_POLL_S: Final = 2.0  # A spec comes by gossip, so looking for it again costs nobody.
 # The disk space that must remain after unpacking, so that the service can write files at startup.
 DISK_FREE_MIN: Final = 64 * MIB
 
@@ -135,6 +136,8 @@ class RolloutPreparation:
                 pause_s = compute_backoff_s(
                     failures, *RETRY_BACKOFF_S, self.host.random_source.random()
                 )
+                if self._declared.find_spec(self.service, self._group, self.state) is None:
+                    pause_s = min(pause_s, GOSSIP_POLL_S)
                 await asyncio.sleep(pause_s)
                 waited_s += pause_s
 

@@ -65,6 +65,15 @@ def is_in_roster(keys: RingKeys, member: MemberId) -> bool:
     return member[:ROSTER_ID_SIZE] in list_roster(keys)
 
 
+def is_locked_out(keys: RingKeys, member: MemberId, reported_key_id: bytes) -> bool:
+    """Return whether a member is expelled, and has not been given a present key since.
+
+    `reported_key_id` is the primary key that the member has last published, or b"".
+    """
+    is_readmitted = not keys.is_exposed and any(key.id == reported_key_id for key in keys.keys)
+    return member in keys.expelled and not is_readmitted
+
+
 def knows_expulsion(keys: RingKeys, other: RingKeys) -> bool:
     """Return whether `keys` descends from the latest expulsion in `other`, if there is one."""
     known_ids = {b"", keys.expulsion_id, *keys.removed, *(key.id for key in keys.keys)}

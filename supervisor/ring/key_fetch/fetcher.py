@@ -19,6 +19,7 @@ from supervisor.gossip.keys import expulsion, key_rotation
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.keys.key_rotation import RingKeys
 from supervisor.gossip.messages import Address, MemberId, Record, UnknownKey
+from supervisor.ring.absent_members import read_primary_key_id
 from supervisor.ring.frames import receive, send
 from supervisor.ring.key_fetch import messages
 from supervisor.ring.keyfiles import read_key_document
@@ -122,5 +123,6 @@ class KeyFetcher(HostPart):
             or expulsion.is_in_roster(keys, responder)
             or any(member_id(a.public_key) == responder for a in self._ring.saved_announcements)
         )
-        is_trusted = is_known and responder not in keys.expelled
+        reported_key_id = read_primary_key_id(self._ring.records, responder)
+        is_trusted = is_known and not expulsion.is_locked_out(keys, responder, reported_key_id)
         return is_trusted and not expulsion.knows_expulsion(keys, received)

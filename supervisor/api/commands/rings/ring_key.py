@@ -354,12 +354,11 @@ async def replace_keys(
     keys = get_current_keys(host)
     live = set(list_live_members(host))
     # A member that was expelled earlier is a member again if it was given the key by hand.
-    readmitted = {
-        member
-        for member, uses in get_key_usage(host).items()
-        if member in live and uses.primary == keys.primary and not keys.is_exposed
+    key_ids = {member: uses.primary for member, uses in get_key_usage(host).items()}
+    excluded = {
+        member for member in live if expulsion.is_locked_out(keys, member, key_ids.get(member, b""))
     }
-    excluded = {*keys.expelled} - readmitted | {*expelled}
+    excluded.update(expelled)
     ring.absent_members.update(ring.members, host.records)
     absent = ring.absent_members.select_eligible(keys).keys() - live - excluded
     remaining = [*sorted(live - excluded), *sorted(absent)]

@@ -75,7 +75,8 @@ class SimulatedLogins:
         old = read_config(self._ring.fetch_state())
         self._write(old, network_rules.without_peers(old, FLEET_NETWORK, member_ids))
         for host in self._find_hosts(member_ids):
-            run(host, "svc", "unload", NETWORK_SERVICE)
+            if NETWORK_SERVICE in host.internals.services:
+                run(host, "svc", "unload", NETWORK_SERVICE)
 
     def _find_hosts(self, member_ids):
         return [host for host in self._fleet.hosts if host.internals.sys.member_id in member_ids]
