@@ -19,3 +19,4 @@ class Route(Struct, frozen=True, kw_only=True):
     owner: tuple[int, int] | None  # The service's UID and GID, unless it has the supervisor's.
     server: tuple[str, int] | None = None
     is_leader: bool = False  # Whether `server` is known to lead. If not, it is the best guess.
+    member_id: str = ""  # The member that last led at `server`, which may get another address.

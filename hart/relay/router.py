@@ -2,7 +2,8 @@
 
 - Only the relay's own user and root may connect. The firewall sees the relay's user, so any other
   client would gain that user's access.
-- When the server changes, the connections to the former one are closed.
+- When the server changes, the connections to the former one are closed. If it only gets another
+  address, as in the private network, they first get time to finish.
 - A new connection waits during an election, and while the server refuses connections. If the
   election takes long, the last leader is tried, because only this host may have lost sight of it.
 """
@@ -25,6 +26,7 @@ from steadlib.linux.peer_user import find_peer_uid
 ELECTION_WAIT_S: Final = 5.0  # A planned handover takes less than half of this time.
 CONNECT_TIMEOUT_S: Final = 10.0  # The total time for which a new connection waits.
 RETRY_S: Final = 0.1
+FORMER_ADDRESS_S: Final = 10.0  # Most requests end in this time, after which that path may be gone.
 
 
 class Router:
@@ -44,12 +46,21 @@ class Router:
                 self._election_ends_at = 0.0
             elif self._route.is_leader:
                 self._election_ends_at = time.monotonic() + ELECTION_WAIT_S
-            if route.server != self._route.server:
-                for connection in self._connections:
-                    with suppress(OSError):  # This also aborts an attempt to connect.
-                        connection.shutdown(socket.SHUT_RDWR)
+            is_same_member = bool(route.member_id) and route.member_id == self._route.member_id
+            if route.server != self._route.server and is_same_member:
+                timer = threading.Timer(FORMER_ADDRESS_S, self._close, [set(self._connections)])
+                timer.daemon = True
+                timer.start()
+            elif route.server != self._route.server:
+                self._close(self._connections)
             self._route = route
             self._changed.notify_all()
+
+    def _close(self, connections: set[socket.socket]) -> None:
+        with self._changed:
+            for connection in connections & self._connections:
+                with suppress(OSError):  # This also aborts an attempt to connect.
+                    connection.shutdown(socket.SHUT_RDWR)
 
     def handle(self, client: socket.socket) -> None:
         """Relay one connection until it ends, and close it."""

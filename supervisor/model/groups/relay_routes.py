@@ -37,7 +37,7 @@ def choose_route(route: Route, census: Census, group: str, own_ips: Collection[s
     """
     leader = census.leader(group)
     if leader is not None and (server := _get_address(leader, own_ips)):
-        return replace(route, server=server, is_leader=True)
+        return replace(route, server=server, is_leader=True, member_id=leader.sys.member_id)
     known_servers = [
         _get_address(member, own_ips)
         for member in census.members(group)
@@ -45,7 +45,8 @@ def choose_route(route: Route, census: Census, group: str, own_ips: Collection[s
     ]
     serving = census.serving_members(group)
     if serving and (route.server is None or route.server not in known_servers):
-        return replace(route, server=_get_address(serving[0], own_ips), is_leader=False)
+        server = _get_address(serving[0], own_ips)
+        return replace(route, server=server, is_leader=False, member_id="")
     return replace(route, is_leader=False)
 
 

@@ -4,8 +4,10 @@ import os
 import socket
 import threading
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from hart.relay.route import Route
 from hart.relay.router import Router
@@ -64,6 +66,23 @@ def test_a_new_leader_closes_the_connections_to_the_former_one(network) -> None:
     router.update(route_to(new))
     assert client.recv(1) == b""
     assert_connected(network.connect(router), network.accept(new))
+
+
+def test_a_leaders_new_address_lets_the_open_connections_finish(network, monkeypatch) -> None:
+    monkeypatch.setattr(threading, "Timer", timer := Mock())
+    former, new = network.listen(), network.listen()
+    router = Router(replace(route_to(former), member_id="a"))
+    client, server = network.connect(router), network.accept(former)
+    assert_connected(client, server)
+
+    router.update(replace(route_to(new), member_id="a"))
+
+    assert_connected(client, server)
+    later_client, later_server = network.connect(router), network.accept(new)
+    _, close, arguments = timer.call_args.args
+    close(*arguments)
+    assert client.recv(1) == b""
+    assert_connected(later_client, later_server)
 
 
 def test_an_election_keeps_open_connections_and_holds_new_ones(network) -> None:
