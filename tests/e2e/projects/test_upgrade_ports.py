@@ -1,13 +1,16 @@
 """An upgrade of hosts that were set up with open ports restarts no application and closes none."""
 
 import json
+import subprocess
 
 import pytest
 
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop, upgrade_to_previous
 from tests.support.lab.port_scan import list_responding_ports
+from tests.support.lab.tunnels import list_tunnel_addresses
 from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 DOMAIN = "greeter.test"
@@ -26,6 +29,25 @@ origin_keys = ["acme.pub"]
 ident = "acme/greeter"
 roles = ["web"]
 """
+PRIVATE_FLEET_FILE = """\
+[fleet]
+name = "prod"
+
+[hosts]
+"{first}" = ["web"]
+"{second}" = ["web"]
+
+[service.greeter]
+plan = "."
+roles = ["web"]
+publish = ["any"]
+update.min_healthy_time = "2s"
+
+[secret.token]
+keys = ["greeter.default:env.TOKEN"]
+generate = true
+"""
+READ_TOKEN = "tr '\\0' '\\n' < /proc/$(pgrep -of server.pl)/environ | grep ^TOKEN="
 
 
 @pytest.fixture
@@ -82,6 +104,43 @@ def test_an_upgraded_fleet_keeps_its_processes_and_its_open_ports(lab, ann, old_
     assert read_builds(lab, hosts).isdisjoint(builds)
     assert read_pids(lab, hosts) == pids
     assert scan(lab, hosts) == ports
+
+
+def list_service_addresses(lab, hosts):
+    rows = (row for host in hosts for row in read_status(lab, host, "svc"))
+    return {row.get("address", "") for row in rows if row["service"] == "greeter"}
+
+
+def test_an_upgraded_locked_fleet_keeps_its_secret_and_its_private_network(lab, ann, tmp_path):
+    first, second = hosts = lab.boot(2)
+    previous = OldLaptop(lab, build_released(PREVIOUS), ann.home)
+    ann.folder = previous.create("greeter").folder
+    (ann.folder / "stead.toml").unlink()
+    (ann.folder / "fleet.toml").write_text(PRIVATE_FLEET_FILE.format(first=first, second=second))
+    ann.commit()
+    previous.run("apply", "--yes")
+    ann.commit()
+    key = str(tmp_path / "operator")
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-C", "ann", "-f", key], check=True)
+    ann.env["STEAD_OPERATOR_KEY"] = previous.env["STEAD_OPERATOR_KEY"] = key
+    previous.run("ring", "lock", f"{key}.pub")
+    builds, pids = read_builds(lab, hosts), read_pids(lab, hosts)
+    token = lab.run(first, READ_TOKEN).stdout
+    assert token
+
+    with lab.send_requests(second, f"{DOMAIN}:{APPLICATION_PORT}", secure=False) as responses:
+        ann.run("apply", "--yes")
+        ann.run("apply", "--dry-run")
+    assert set(responses) == {"one fine"}
+    assert read_builds(lab, hosts).isdisjoint(builds)
+    assert read_pids(lab, hosts) == pids
+    assert list_service_addresses(lab, hosts) == list_tunnel_addresses(lab, *hosts)
+
+    ann.commit("fleet.toml", "[fleet]\n", "[fleet]\nprivate-network = false\n")
+    ann.run("apply", "--yes")
+    ann.run("apply", "--dry-run")
+    assert list_service_addresses(lab, hosts) == {""}
+    assert {lab.run(host, READ_TOKEN).stdout for host in hosts} == {token}
 
 
 def test_an_upgraded_project_keeps_its_processes_and_its_open_ports(lab, ann, old_laptop):
