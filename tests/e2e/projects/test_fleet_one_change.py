@@ -92,6 +92,32 @@ def test_a_release_a_password_the_network_and_a_domain_change_together(lab, ann)
     ann.run("apply", "--dry-run")
 
 
+def test_a_host_returns_after_a_removal_that_another_command_has_finished(lab, ann):
+    first, second = hosts = lab.boot(2)
+    ann.create("greeter")
+    (ann.folder / "stead.toml").unlink()
+    (ann.folder / "fleet.toml").write_text(
+        '[fleet]\nname = "greeter"\n[hosts]\n'
+        + "".join(declare_host(host, "web") for host in hosts)
+        + '[service.greeter]\nplan = "."\nroles = ["web"]\npublish = ["any"]\n'
+    )
+    ann.commit()
+    ann.run("apply", "--yes")
+    ann.commit("fleet.toml", declare_host(second, "web"), "")
+    publish_and_die(ann)
+    ann.run("apply", "--yes")
+
+    ann.commit(
+        "fleet.toml",
+        declare_host(first, "web"),
+        "".join(declare_host(host, "web") for host in hosts),
+    )
+    ann.run("apply", "--yes")
+
+    assert lab.get(second, "greeter.test:8000", secure=False) == "one fine"
+    ann.run("apply", "--dry-run")
+
+
 def test_the_hosts_of_a_locked_ring_switch_to_another_authority(lab, ann, tmp_path):
     hosts = lab.boot(2)
     ann.create("two_sites/notes", name="notes")

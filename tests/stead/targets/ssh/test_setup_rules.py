@@ -48,6 +48,14 @@ def test_a_removed_host_brings_its_state_into_no_other_ring(other):
         setup_rules.check_removed_hosts("shop", surveys)
 
 
+def test_a_removed_host_can_return_although_its_tunnel_was_not_unloaded():
+    member = survey(keys="shop-2", former_keys="shop-1")
+    removed = survey(former_keys="shop-1", services="private-network")
+    setup_rules.check_membership("shop", {"a": member, "b": removed})
+    with pytest.raises(ConflictError):
+        setup_rules.check_membership("shop", {"a": member, "b": survey(services="private-network")})
+
+
 def test_a_host_that_has_missed_a_new_ring_key_gets_it_once_it_is_stopped():
     member = survey(keys="shop-2", former_keys="shop-1", supervisor="active")
     surveys = {"a": member, "b": survey(keys="shop-1", services="web")}
