@@ -26,7 +26,7 @@ def test_a_draft_is_not_rendered_with_the_hosts_secrets(fleet, monkeypatch):
     def forward(request, _):
         return fleet.hosts[0].send_command(request.command, **request.fields)
 
-    monkeypatch.setattr(read_only.control, "forward", forward)
+    monkeypatch.setattr(read_only.request_forwarding, "forward", forward)
     fleet_files.apply(fleet, FILE, "--yes")
     fleet.wait(30)
     spec = fleet.hosts[0].send_command("fleet state")["declaration"]["services"]["web"]["spec"]
