@@ -14,6 +14,7 @@ from typing import Final
 
 from hart.ident import Ident
 from hart.root import Root
+from hart.runtime.local_files import is_on_share
 from hart.runtime.postgresql_variant import Variant
 from hart.version import ident_key
 from steadlib.errors import SteadError
@@ -42,6 +43,7 @@ def select_releases_for_data(root: Root, releases: Iterable[Ident]) -> set[Ident
         for release in sorted(releases, key=ident_key)
         if release.name in SERVER_NAMES
         for service_dir in root.path.glob("svc/*")
+        if not is_on_share(service_dir)  # A share may hang, and has no database.
         if opens_data(root, release, service_dir / "data")
     }
     return set(newest.values())

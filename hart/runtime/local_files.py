@@ -32,6 +32,13 @@ NOT_DATA: Final = re.compile(r"\.(?:first|cache|npm)/|\.\w+_history$|\.volumes$|
 # The working directory of a restore, inside a data directory that is on a separate disk.
 WORK_DIR_NAME: Final = ".stead"
 NON_DATA_ENTRIES: Final = (WORK_DIR_NAME, "lost+found")
+# While a service keeps its files on a share, this file in its directory has their path there.
+SHARE_FILE: Final = ".share"
+
+
+def is_on_share(service_dir: Path) -> bool:
+    """Return whether a service, even an unloaded one, may have a share as its data directory."""
+    return os.path.lexists(service_dir / SHARE_FILE)
 
 
 def is_data_dir_empty(directory: Path) -> bool:

@@ -16,12 +16,15 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.image.owners import transfer_owner
 from hart.runtime.local_files import NON_DATA_ENTRIES, WORK_DIR_NAME
 from steadlib.errors import ConflictError
 from steadlib.files import fsync_dir, make_dirs, walk
 from steadlib.linux.account import Account
+from supervisor.backups.shares.mounting import find_share_dir
+from supervisor.backups.shares.probe import DATA, SCRATCH
 from supervisor.client.local_root import ROOT
 
 SCRATCH_ROOT: Final = ROOT.path / "scratch"
@@ -31,21 +34,31 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
     """A service's data directory.
 
     Data is staged in `scratch`. Data that a restore has replaced is kept in `replaced_data_dir`.
+    If the data is on a share, both are in `share_dir`, which only root can enter.
     """
 
     name: str
     path: Path
     scratch: Path
     replaced_data_dir: Path
+    share_dir: Path | None = None
 
     @classmethod
     def locate(cls, private_dir: Path, name: str) -> DataDirectory:
         """Return the data directory of the service `name`.
 
-        Replaced data goes to `private_dir`. If the data is on a separate mount, the working
-        directories are placed inside the data directory instead.
+        Replaced data goes to `private_dir`. The working directories of shared data are beside it
+        on the share, and those of data on a separate disk are inside the data directory.
         """
         path = (ROOT.service(name) / "data").resolve()
+        if (share_dir := find_share_dir(path)) is not None:
+            return cls(
+                name=name,
+                path=path,
+                scratch=share_dir / SCRATCH,
+                replaced_data_dir=share_dir,
+                share_dir=share_dir,
+            )
         if can_rename(SCRATCH_ROOT, path) and can_rename(private_dir, path):
             return cls(
                 name=name,
@@ -60,6 +73,15 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
             scratch=path / WORK_DIR_NAME / "scratch",
             replaced_data_dir=path / WORK_DIR_NAME,
         )
+
+    @property
+    def exchange_path(self) -> Path:
+        """The data's path on the mount of the working directories, as a rename requires."""
+        return self.path if self.share_dir is None else self.share_dir / DATA
+
+    def with_reachable_scratch(self) -> DataDirectory:
+        """Return this directory with a `scratch` that the service's user can enter."""
+        return self if self.share_dir is None else replace(self, scratch=SCRATCH_ROOT / self.name)
 
     def make_scratch(self, purpose: str, owner: Account | None = None) -> Path:
         """Create an empty directory that is accessible only to `owner` (root by default)."""

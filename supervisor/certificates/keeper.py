@@ -94,7 +94,7 @@ class CertificateKeeper(HostPart):
                 self._forget_groups(self._groups.difference(groups))
             for group in groups:
                 with self._error_boundary.guard(group.partition(".")[0]):
-                    served_tokens += self._sync_group(group)
+                    served_tokens += await self._sync_group(group)
             tokens = tuple(sorted(served_tokens))
             if self._challenge_tokens != tokens:
                 self._challenge_tokens = tokens
@@ -125,7 +125,7 @@ class CertificateKeeper(HostPart):
             self._host.secrets.set_references(SUBSCRIBER_NAME.format(group), ())
             self._groups.discard(group)
 
-    def _sync_group(self, group: str) -> list[str]:
+    async def _sync_group(self, group: str) -> list[str]:
         """Write a group's changed files, and start an order if it is this host's turn.
 
         Return the challenge tokens that the group's services respond to.
@@ -151,7 +151,7 @@ class CertificateKeeper(HostPart):
         }
         written = False
         with self._log_errors(group):
-            written = self._write_files(group, certificates_by_name, challenge_responses)
+            written = await self._write_files(group, certificates_by_name, challenge_responses)
         self._has_work |= not written
         # The other hosts are unknown until the initial sync completes.
         if is_trusted and self._host.sync.is_initial_sync_complete:
@@ -233,7 +233,7 @@ class CertificateKeeper(HostPart):
         record = self._host.records.get(sealed.record_key(group, documents.secret_name(name)))
         return record is not None and record.body is not None
 
-    def _write_files(
+    async def _write_files(
         self,
         group: str,
         certificates_by_name: Mapping[str, StoredCertificate],
@@ -248,7 +248,7 @@ class CertificateKeeper(HostPart):
             files = self._files.get(service.name)
             if files is None or files.service is not service:
                 files = self._files[service.name] = ServiceFiles(service)
-            all_written &= files.write(
+            all_written &= await files.write(
                 certificates_by_name,
                 challenge_responses,
                 is_removed=partial(self._is_removed, group),

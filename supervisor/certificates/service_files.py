@@ -10,6 +10,8 @@ certificate is deleted when it is removed from the ring or restricted to other h
 
 When certificates change, the `reconfigure` hook runs once for all of them, and is retried if it
 fails. Challenges need no hook, because the server looks up the file on each request.
+
+A share may hang, so a shared service's files are written in a thread.
 """
 
 from __future__ import annotations
@@ -18,10 +20,12 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from hart.runtime import service_dir
+from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.certificates.core.documents import (
     TOKEN_PATTERN,
@@ -30,14 +34,17 @@ from supervisor.certificates.core.documents import (
     encode_file_name,
 )
 from supervisor.model.lifecycle.events import ServiceState
+from supervisor.service.data.access import DataAccess
 
 if TYPE_CHECKING:
+    from supervisor.model.template_rendering.release import PreparedRelease
     from supervisor.service.instance import Service
 
 CERTIFICATES_DIR: Final = "data/certificates"
 CHALLENGES_DIR: Final = "data/challenges"
 # The file that holds the digest of the certificates at the last reconfiguration.
 APPLIED_DIGEST_FILE: Final = f"{CERTIFICATES_DIR}/.used"
+SHARED_APPLIED_DIGEST_FILE: Final = ".certificates-used"  # Each host of a share needs its own.
 CHAIN_FILE = "fullchain.pem"
 KEY_FILE = "privkey.pem"
 HOOK: Final = "reconfigure"
@@ -49,6 +56,7 @@ class ServiceFiles:
 
     def __init__(self, service: Service) -> None:
         self.service = service
+        self._access = DataAccess()
         self._written: Mapping[str, bytes] | None = None
         self._digest = ""  # The digest of the certificates on disk.
         # The digest at the last reconfiguration, or None if it has not been read yet.
@@ -63,7 +71,15 @@ class ServiceFiles:
         has_hook = prepared is not None and HOOK in prepared.templates.hooks
         return has_hook and self._digest not in ("", self._applied_digest)
 
-    def write(
+    @property
+    def _is_shared(self) -> bool:
+        return self.service.host.data_guard.is_shared(self.service.spec.name)
+
+    @property
+    def _applied_digest_file(self) -> str:
+        return SHARED_APPLIED_DIGEST_FILE if self._is_shared else APPLIED_DIGEST_FILE
+
+    async def write(
         self,
         certificates: Mapping[str, StoredCertificate],
         challenge_responses: Mapping[str, str],
@@ -71,11 +87,15 @@ class ServiceFiles:
     ) -> bool:
         """Write the files and return whether the service has them.
 
-        Return False while the service's release is being prepared. Raise SteadError if a write
-        fails.
+        Return False while the service's release is being prepared, or its share is unusable. Raise
+        SteadError if a write fails.
         """
         prepared = self.service.run.prepared
         if prepared is None:
+            return False
+        guard = self.service.host.data_guard
+        if self._is_shared and not guard.is_share_usable(self.service.spec.name):
+            self._written = None  # The share may return with other files.
             return False
         chains = {
             f"{CERTIFICATES_DIR}/{encode_file_name(name)}/{CHAIN_FILE}": certificate.chain.encode()
@@ -91,21 +111,44 @@ class ServiceFiles:
         }
         files = chains | keys | challenge_files
         if files != self._written:
-            old_paths = _list_obsolete_paths(prepared.service_dir, is_removed)
-            service_dir.write_rendered_files(
-                prepared.service_dir,
-                files,
-                prepared.account,
-                previous_paths=old_paths,
-                secret_paths=files,
-            )
+            self._written = None  # A write that times out may still take effect.
+            await self._store(prepared, files, is_removed)
             self._written = files
             self._digest = _digest(chains | keys) if chains else ""
             if self._applied_digest is None:
-                self._applied_digest = _read_text(prepared.service_dir / APPLIED_DIGEST_FILE)
+                self._applied_digest = _read_text(prepared.service_dir / self._applied_digest_file)
         if self.needs_hook:
             self._reconfigure()
         return True
+
+    async def _store(
+        self,
+        prepared: PreparedRelease,
+        files: Mapping[str, bytes],
+        is_removed: Callable[[str], bool],
+    ) -> None:
+        directory = prepared.service_dir
+        names = await self._run(partial(_list_directory, directory / CERTIFICATES_DIR))
+        removed = [name for name in names if is_removed(decode_file_name(name))]
+        await self._run(
+            lambda: service_dir.write_rendered_files(
+                directory,
+                files,
+                prepared.account,
+                previous_paths=_list_obsolete_paths(directory, removed),
+                secret_paths=files,
+            )
+        )
+
+    async def _run[T](self, work: Callable[[], T]) -> T:
+        if not self._is_shared:
+            return work()
+        try:
+            return await self._access.run(work, is_shared=True)
+        except TimeoutError:
+            subject = f"the share of {self.service.name}"
+            advice = "check its server and the network"
+            raise UnavailableError(subject, "does not respond", next=advice) from None
 
     def _reconfigure(self) -> None:
         """Start the hook, unless it is already running or has failed recently."""
@@ -129,25 +172,20 @@ class ServiceFiles:
         if (await service.hooks.run(HOOK)).ok:
             service_dir.write_rendered_files(
                 prepared.service_dir,
-                {APPLIED_DIGEST_FILE: digest.encode()},
+                {self._applied_digest_file: digest.encode()},
                 prepared.account,
                 previous_paths=(),
-                secret_paths=[APPLIED_DIGEST_FILE],
+                secret_paths=[self._applied_digest_file],
             )
             self._applied_digest = digest
             self._next_hook_at = 0.0
 
 
-def _list_obsolete_paths(directory: Path, is_removed: Callable[[str], bool]) -> list[str]:
+def _list_obsolete_paths(directory: Path, removed: list[str]) -> list[str]:
     """Return the files to delete unless they are written again, relative to a service directory.
 
     These are the files of removed certificates and all challenge responses.
     """
-    removed = [
-        entry
-        for entry in _list_directory(directory / CERTIFICATES_DIR)
-        if is_removed(decode_file_name(entry))
-    ]
     paths = [
         f"{CERTIFICATES_DIR}/{entry}/{file}" for entry in removed for file in (CHAIN_FILE, KEY_FILE)
     ]

@@ -72,6 +72,8 @@ class DatabaseChecks:
         return [Finding(Kind.FAILED if sqlite_file else Kind.NOTICE, text, "", advice)]
 
     async def _find_sqlite_file(self, client: Service) -> str:
+        if self._host.data_guard.is_shared(client.name):
+            return ""  # A share may hang, and its probe reports a SQLite database.
         key = (find_sqlite_file, client.name)
         if not self._successes.is_recent(key, RECHECK_S):
             directories = self._host.root.service(client.name), get_data_dir(client)

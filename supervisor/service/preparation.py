@@ -45,6 +45,7 @@ from supervisor.model.template_rendering.release import (
 )
 from supervisor.model.template_rendering.secret_values import SecretsUnreadError
 from supervisor.ring import permits
+from supervisor.service.data.access import run_on_data
 from supervisor.service.data.database_releases import find_release_for_data
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.data.image import plan_start
@@ -289,7 +290,8 @@ class Preparation(ServicePart):
             make_directories(prepared.data_mount.mount_point.parent, prepared.account)
         view = prepared.image_view.hook_view if prepared.image_view else prepared.private_view
         if view is not None:
-            await asyncio.to_thread(view.create_directories, prepared.account)
+            create = partial(view.create_directories, prepared.account)
+            await run_on_data(prepared.service_dir, create)
         # Check without a thread, which would delay a restart. The owner is almost always correct.
         if not is_ownership_current(prepared.service_dir, prepared.account):
             await self._change_owner(prepared)
@@ -316,7 +318,7 @@ class Preparation(ServicePart):
         """Unpack an image and set up its volumes. Stop the processes that would be in the way."""
         service = self._service
         plan = partial(plan_start, prepared.service_dir, prepared.package, image)
-        start = await asyncio.to_thread(plan)
+        start = await run_on_data(prepared.service_dir, plan)
         if not start.can_share_volumes:
             service.overlap.limit_to_hooks()
         if service.overlap.has_old_instance and start.is_disruptive:
@@ -324,7 +326,7 @@ class Preparation(ServicePart):
                 "service", service.name, "stopping the old instance first: the image has data"
             )
             await service.overlap.stop_old_instance()
-            start = await asyncio.to_thread(plan)
+            start = await run_on_data(prepared.service_dir, plan)
         if start.discarded:
             message = f"the new image starts without {summarize_names(start.discarded)}"
             service.host.journal.write("service", service.name, message)
@@ -332,7 +334,8 @@ class Preparation(ServicePart):
             return
         async with self._pause_workers():
             with translate_os_errors(prepared.service_dir):
-                await asyncio.to_thread(start.setup.apply, image.root_digest)
+                set_up = partial(start.setup.apply, image.root_digest)
+                await run_on_data(prepared.service_dir, set_up)
         if start.rescued is not None:
             message = f"{start.rescued.problem}; added {start.rescued.volumes.format_settings()}"
             service.host.journal.write("service", service.name, message, level="warning")
@@ -349,7 +352,8 @@ class Preparation(ServicePart):
             must_stop = service.overlap.has_old_instance_of_other_user(prepared)
             if must_stop and not prepared.receives_routes:
                 await service.overlap.stop_old_instance()
-            message = await asyncio.to_thread(change_owner, prepared.service_dir, prepared.account)
+            change = partial(change_owner, prepared.service_dir, prepared.account)
+            message = await run_on_data(prepared.service_dir, change)
         if message:
             service.host.journal.write("owner", service.name, message)
 

@@ -160,7 +160,9 @@ class PublishedState:
     def _track_data(self) -> None:
         """Note that the data directory is empty. What fills it counts once the process starts."""
         service = self._service
-        if service.run.process.pid is not None or service.spec.topology is not Topology.LEADER:
+        is_shared = service.host.data_guard.is_shared(service.name)
+        has_own_copy = service.spec.topology is Topology.LEADER and not is_shared
+        if service.run.process.pid is not None or not has_own_copy:
             self._lacks_data = False
         elif is_data_dir_empty(service.host.root.service(service.name) / "data"):
             self._lacks_data = True

@@ -12,7 +12,8 @@ The service's directory on the share has these entries, which only root can reac
     data/          the files. The share is *attached* while this is mounted on the data directory.
     hosts/ID       a random *challenge*, which a host writes for the others to find
     incoming/ID/   a host's own files, before they are added to data/
-    filled-by      the ID of the host whose files are all that data/ has, until a host attaches
+    scratch/       the files that a restore stages
+    replaced-*/    the files that a restore has replaced
     closed         the ID of the host that is taking the files off the share, or has done so
 
 An NFS client caches the results of lookups, but asks the server whenever it opens a file or a
@@ -27,7 +28,7 @@ import re
 import sys
 
 IDENTITY, DATA, HOSTS, INCOMING, CLOSED = "identity", "data", "hosts", "incoming", "closed"
-FILLED_BY = "filled-by"
+SCRATCH = "scratch"
 DIRECTORY_SUFFIX = ".files"  # This follows the fleet's name. Its backups may be on the same share.
 ENTRIES_MAX = 500  # A share may have millions of files, of which a probe looks at the first ones.
 RECORD_MAX = 256
@@ -98,6 +99,15 @@ def write_challenge(directory: str, member_id: str, challenge: str) -> None:
     os.replace(temporary, os.path.join(hosts, member_id))
 
 
+def measure_space(data: str) -> dict[str, int | None]:
+    usage = os.statvfs(data)
+    return {
+        "free": usage.f_bavail * usage.f_frsize,
+        "size": usage.f_blocks * usage.f_frsize,
+        "inodes": usage.f_favail if usage.f_files else None,
+    }
+
+
 def survey_files(data: str, patterns: dict[str, str]) -> dict[str, object]:
     """Look at the first entries of the data, level by level."""
     queue, count, has_files, database = [""], 0, False, ""
@@ -156,7 +166,8 @@ def inspect(
         return {"fault": "foreign"}
     result: dict[str, object] = {"closed_by": read_record(directory, CLOSED) if share_id else ""}
     if share_id and is_attached(directory, data_dir):
-        result |= {"is_attached": True, **survey_files(data_dir, patterns)}
+        result |= {"is_attached": True, "space": measure_space(data_dir)}
+        result |= survey_files(data_dir, patterns)
     else:
         write_challenge(directory, member_id, challenge)
     hosts = os.path.join(directory, HOSTS)

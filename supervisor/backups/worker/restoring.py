@@ -351,7 +351,7 @@ def switch(task: Switch) -> str:
             staged.mkdir()
             name = f"outdated-{format_generation(clock.wall())}"
         former = directory.replaced_data_dir / name
-        exchange = Exchange(data=directory.path, staged=staged, former=former)
+        exchange = Exchange(data=directory.exchange_path, staged=staged, former=former)
         exchange.revert()
         if (staged / DATA_SUBDIRECTORY).exists():
             _mark_as_only_copy(task.service)

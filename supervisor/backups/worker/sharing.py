@@ -3,6 +3,10 @@
 supervisor/backups/shares/probe.py describes the share's layout. A move begins with a copy while the
 service runs. Once it has stopped, a second copy transfers what has changed. Each action can be
 repeated after an interruption, and none deletes the files that it has copied.
+
+A move onto the share leaves the shared files alone until the supervisor has recorded it. From then
+on, the service no longer uses the host's own files, and they are never copied again. Attaching
+adds the copy with renames, so that each file arrives once, however often that is interrupted.
 """
 
 from __future__ import annotations
@@ -17,6 +21,7 @@ from pathlib import Path
 from typing import Final, assert_never
 
 from hart.image.directories import copy_tree, move_missing
+from hart.image.rules import strip_journal_suffix
 from hart.runtime.file_ownership import read_recorded_owners
 from hart.runtime.local_files import NON_DATA_ENTRIES, NOT_DATA, UPLOAD_DIRECTORY, is_data_dir_empty
 from steadlib.cli.console import say
@@ -52,6 +57,7 @@ def use_share(task: UseShare) -> str:
     if task.action is ShareAction.DETACH or task.action is ShareAction.LEAVE:
         mounting.detach(data_dir)
         if task.action is ShareAction.LEAVE:
+            mounting.forget_share(data_dir)
             _return_data_dir(task)
         return ""
     identity = _open_directory(task)
@@ -75,6 +81,10 @@ def _get_data_dir(task: UseShare) -> Path:
     return ROOT.service(task.service) / "data"
 
 
+def _get_incoming_dir(task: UseShare) -> Path:
+    return Path(task.directory, probe.INCOMING, task.member_id)
+
+
 def _open_directory(task: UseShare) -> Identity:
     """Return the identity, provided that the mount is still the one that the probe has seen."""
     directory = Path(task.directory)
@@ -92,12 +102,13 @@ def _attach(task: UseShare, identity: Identity) -> None:
     directory, data_dir = Path(task.directory), _get_data_dir(task)
     if probe.read_record(task.directory, probe.CLOSED) == task.member_id:
         (directory / probe.CLOSED).unlink()  # This host's move has been interrupted.
-    (directory / probe.FILLED_BY).unlink(missing_ok=True)
+    if task.adds_files:
+        _add_incoming(task)
     mounting.detach(data_dir)
     renumber_user(data_dir.parent, identity.user_id)
     _empty_data_dir(task)
     os.chown(directory / probe.DATA, identity.user_id, identity.user_id)
-    mounting.attach(directory / probe.DATA, data_dir)
+    mounting.attach(directory, data_dir)
 
 
 def _return_data_dir(task: UseShare) -> None:
@@ -155,8 +166,7 @@ def _copy_in(task: UseShare, identity: Identity, *, is_stopped: bool) -> Path:
             "would be corrupted if several hosts used it",
             next="move its data to a database server and delete the file, or remove shared-data",
         )
-    _withdraw_earlier_attempt(task)
-    incoming = directory / probe.INCOMING / task.member_id
+    incoming = _get_incoming_dir(task)
     _copy(task, incoming, is_stopped=is_stopped)
     if names := list(find_conflicts(incoming, directory / probe.DATA)):
         raise ConflictError(
@@ -167,53 +177,68 @@ def _copy_in(task: UseShare, identity: Identity, *, is_stopped: bool) -> Path:
     return incoming
 
 
-def _withdraw_earlier_attempt(task: UseShare) -> None:
-    """Put aside what an unrecorded move has added. The service has continued with its own files."""
-    directory = Path(task.directory)
-    if task.share_id or probe.read_record(task.directory, probe.FILLED_BY) != task.member_id:
-        return
-    unused = directory / f"unused-{format_generation(clock.wall())}"
-    make_dirs(unused, mode=0o700)
-    move_entries(directory / probe.DATA, unused)
-    (directory / probe.FILLED_BY).unlink()
-
-
-def _record_filling(task: UseShare) -> None:
-    """Record whether the share is about to have only this host's files."""
-    directory = Path(task.directory)
-    if not task.share_id and is_data_dir_empty(directory / probe.DATA):
-        write_atomic(directory / probe.FILLED_BY, task.member_id.encode(), mode=0o600)
-    else:
-        (directory / probe.FILLED_BY).unlink(missing_ok=True)
-
-
 def find_conflicts(source: Path, target: Path) -> Iterator[str]:
     """Yield the paths below `source` that `target` has with other contents."""
     for name, entry in walk(source):
         own, other = Path(entry.path), target / name
-        if NOT_DATA.match(name) or not os.path.lexists(other):
+        if NOT_DATA.match(name):
             continue
-        kind = stat.S_IFMT(own.lstat().st_mode)
-        if kind != stat.S_IFMT(other.lstat().st_mode):
-            yield name
-        elif kind == stat.S_IFLNK:
-            if own.readlink() != other.readlink():
+        if not os.path.lexists(other):
+            # `move_missing` does not put what may be a journal beside another host's file.
+            if os.path.lexists(target / strip_journal_suffix(name)):
                 yield name
-        elif kind == stat.S_IFREG and not filecmp.cmp(own, other, shallow=False):
+            continue
+        if not _is_equal(own, other):
             yield name
+
+
+def _is_equal(own: Path, other: Path) -> bool:
+    """Compare two entries, but not the contents of directories."""
+    kind = stat.S_IFMT(own.lstat().st_mode)
+    if kind != stat.S_IFMT(other.lstat().st_mode):
+        return False
+    if kind == stat.S_IFLNK:
+        return own.readlink() == other.readlink()
+    return kind != stat.S_IFREG or filecmp.cmp(own, other, shallow=False)
 
 
 def _move_in(task: UseShare, identity: Identity) -> None:
     incoming, target = _copy_in(task, identity, is_stopped=True), Path(task.directory, probe.DATA)
     user_id = identity.user_id
     chown_tree(incoming, Account(user="", group="", home="", uid=user_id, gid=user_id))
+    _remove_duplicates(incoming, target)
     sync_file_system(incoming)
-    _record_filling(task)
+
+
+def _remove_duplicates(source: Path, target: Path) -> None:
+    """Remove what `target` has too. If a user deletes it there, the move must not bring it back."""
+    for own in list(source.iterdir()):
+        other = target / own.name
+        if not os.path.lexists(other):
+            continue
+        if not own.is_dir(follow_symlinks=False):
+            if _is_equal(own, other):
+                own.unlink()
+        elif other.is_dir(follow_symlinks=False):
+            _remove_duplicates(own, other)
+            if not any(own.iterdir()):
+                own.rmdir()
+
+
+def _add_incoming(task: UseShare) -> None:
+    """Move what is left of this host's copy to the shared files."""
+    incoming, target = _get_incoming_dir(task), Path(task.directory, probe.DATA)
+    if not incoming.exists():
+        return
     move_missing(incoming, target)
+    sync_file_system(target)
     # Another host may have added a file with the same name meanwhile.
     if names := list(find_conflicts(incoming, target)):
-        raise ConflictError(summarize_names(names), f"has other contents in {target}")
-    sync_file_system(target)
+        raise ConflictError(
+            f"{summarize_names(names)} in {incoming}",
+            f"has other contents in {target}",
+            next="delete or rename one of the two versions",
+        )
     shutil.rmtree(incoming)
 
 
@@ -234,4 +259,5 @@ def _move_out(task: UseShare, identity: Identity) -> None:
             copy_tree(entry, data_dir / entry.name)
     os.chown(data_dir, identity.user_id, identity.user_id)
     sync_file_system(data_dir)
+    mounting.forget_share(data_dir)
     shutil.rmtree(returning)

@@ -41,6 +41,9 @@ def build_local_candidate(service: Service | None) -> LeaderCandidate | None:
     is_declared = service.host.rollout_driver.is_fleet_group(service.spec.service_group)
     machine = service.machine
     is_in_crash_loop = machine.consecutive_failures >= CRASH_LOOP_FAILURES and machine.is_failing
+    # A share may hang, and is equally full for all members.
+    is_shared = service.host.data_guard.is_shared(service.name)
+    data_dir = service.host.root.service(service.name) / "data"
     return LeaderCandidate(
         state=service.machine.state,
         should_run=should_run,
@@ -49,7 +52,7 @@ def build_local_candidate(service: Service | None) -> LeaderCandidate | None:
         holds_lease=service.handover.is_leader,
         is_standalone=is_declared and service.spec.topology is not Topology.LEADER,
         keeps_failing=service.job is None and is_in_crash_loop,
-        has_full_disk=is_disk_full(service.host.root.service(service.name) / "data"),
+        has_full_disk=not is_shared and is_disk_full(data_dir),
     )
 
 

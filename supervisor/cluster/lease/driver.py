@@ -26,7 +26,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from hart.runtime.local_files import is_data_dir_empty
+from hart.runtime.local_files import is_data_dir_empty, is_on_share
 from steadlib.errors import SteadError
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
@@ -276,8 +276,10 @@ class Leases(HostPart):
             return False
         if service is not None and service.host.init_hooks.has_unclaimed(group.service):
             return False
-        directory = self.host.root.service(group.service) / "data"
-        return is_data_dir_empty(directory) or self._has_lost_data(group)
+        service_dir = self.host.root.service(group.service)
+        if is_on_share(service_dir):
+            return False  # A share may hang, and all members have its files.
+        return is_data_dir_empty(service_dir / "data") or self._has_lost_data(group)
 
     def is_founder(self, group: ServiceGroup) -> bool:
         """Return whether this host leads a group in which no other host has data."""

@@ -90,16 +90,15 @@ class StaticFiles(HostPart):
             if str(service.spec.service_group) != group or not releases:
                 continue
             if view := releases[0].image_view:
-                service_dir, name = releases[0].service_dir, service.spec.name
-                await self._accesses[name].run(
-                    partial(send_directories, connection, service_dir, view.image, path),
-                    is_shared=self._host.data_guard.is_shared(name),
-                )
+                service_dir = releases[0].service_dir
+                send = partial(send_directories, connection, service_dir, view.image, path)
             else:
                 locations = [
                     (prepared.package.path, prepared.static[path])
                     for prepared in releases
                     if path in prepared.static
                 ]
-                await asyncio.to_thread(send_locations, connection, locations)
+                send = partial(send_locations, connection, locations)
+            name = service.spec.name  # A package's directory may be a link to the service's data.
+            await self._accesses[name].run(send, is_shared=self._host.data_guard.is_shared(name))
             return

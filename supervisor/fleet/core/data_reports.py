@@ -144,6 +144,7 @@ class ShareReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One host's part in a service's share. core/shared_data_rules.py defines the terms.
 
     Attributes:
+        is_adding: Whether the host has joined, but its files have yet to reach the shared ones.
         is_preparing: Whether the service wants to start, or is starting.
         has_started: Whether it has got past a start with the shared files.
         is_stuck: Whether the host cannot join without an operator.
@@ -153,6 +154,7 @@ class ShareReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     has_joined: bool = False
+    is_adding: bool = False
     has_own_files: bool = False
     has_had_files: bool = False
     is_preparing: bool = False
@@ -325,6 +327,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_accepted: Whether an operator has allowed an empty start, which has yet to succeed.
         other_name: The service's name before or after a rename, to which a rollback may return.
         has_joined: Whether a share takes the place of the data directory, which may then hang.
+        is_adding: Whether the share has a final copy of this host's files that is yet to be added.
     """
 
     known: Generation | None = None
@@ -341,6 +344,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     other_name: str = ""
     home: Home = Home()
     has_joined: bool = False
+    is_adding: bool = False
     settings_digest: str = ""
     restore: PendingRestore | None = None
 

@@ -8,6 +8,8 @@ data_start_rules.py applies once the share is *attached*, which means mounted on
   *challenge*, which an attached host must find. If none is attached, most hosts must find it.
 - A host has *joined* once its own files, if it had any, are on the share. Until then, it serves
   them from its disk. The *founder* joins first, and thereby chooses the home.
+- A host that has joined with files is *adding* them to the shared ones until it has attached. No
+  other host is the first to attach meanwhile, because it would serve only a part of the files.
 - If the file drops the key, all members stop, and the service's only host takes the files back.
 
 For example, the file adds `shared-data` and two hosts to a service on web1. All three CHECK. web1
@@ -22,6 +24,7 @@ from enum import Enum, StrEnum, auto
 from msgspec import Struct
 
 from supervisor.fleet.core.data_reports import Home, ShareReport
+from supervisor.model.disk_space import DiskSpace
 
 
 class Fault(StrEnum):
@@ -57,6 +60,7 @@ class Probe(Struct, frozen=True, kw_only=True):
     is_empty: bool = True
     has_files: bool = False
     database: str = ""  # The path of a SQLite database.
+    space: DiskSpace | None = None
 
 
 class Peer(Struct, frozen=True, kw_only=True):
@@ -74,10 +78,12 @@ class Sharing(Struct, frozen=True, kw_only=True):
     home: Home = Home()
     peers: tuple[Peer, ...] = ()
     unshared_holders: tuple[str, ...] = ()  # Other hosts that have the files on their own disks.
+    adding_holders: tuple[str, ...] = ()
     own_id: str = ""
     is_assigned: bool = True
     is_loaded: bool = True
     has_joined: bool = False
+    is_adding: bool = False
     has_own_files: bool = False
     challenge: str = ""
     probe: Probe | None = None
@@ -85,6 +91,13 @@ class Sharing(Struct, frozen=True, kw_only=True):
     @property
     def attached_peers(self) -> list[Peer]:
         return [peer for peer in self.peers if peer.report and peer.report.is_attached]
+
+    @property
+    def awaited_holders(self) -> tuple[str, ...]:
+        """The other hosts whose files must be among the shared ones before this host uses those."""
+        if not self.home.share_id:
+            return () if self.has_own_files else self.unshared_holders
+        return () if self.is_adding or self.attached_peers else self.adding_holders
 
     def list_witnesses(self, *, has_found: bool) -> list[Peer]:
         """Return the peers that have found this host's challenge, or those that have missed it."""
@@ -125,7 +138,7 @@ def decide_sharing(seen: Sharing) -> Step:
         return Step.CLOSED
     if not probe.is_attached:
         return _decide_for_detached(seen)
-    if probe.closed_by or not seen.has_joined:
+    if probe.closed_by or seen.is_adding or not seen.has_joined:
         return Step.ATTACH  # This completes what has been interrupted.
     if not seen.is_declared and seen.is_assigned:
         return Step.MOVE_OUT
@@ -137,11 +150,10 @@ def decide_sharing(seen: Sharing) -> Step:
 def _decide_for_detached(seen: Sharing) -> Step:
     if (refusal := _judge_challenge(seen)) is not None:
         return refusal
-    if not seen.home.share_id:
-        if seen.unshared_holders and not seen.has_own_files:
-            return Step.AWAIT_HOLDER
-        if not _is_founder(seen):
-            return Step.AWAIT_FOUNDER
+    if seen.awaited_holders:
+        return Step.AWAIT_HOLDER
+    if not seen.home.share_id and not _is_founder(seen):
+        return Step.AWAIT_FOUNDER
     return Step.MOVE_IN if seen.has_own_files else Step.ATTACH
 
 

@@ -42,6 +42,7 @@ from supervisor.fleet.data.service_data import ServiceData
 from supervisor.fleet.data.undeclared_guard import UndeclaredData
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.service_replacements import undo_data_renames
+from supervisor.model.disk_space import DiskSpace
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.data.guard import DataGuard, DataObstacle, DataSummary
@@ -121,6 +122,18 @@ class DataKeeper(HostPart, DataGuard):
 
     def is_shared(self, name: str) -> bool:
         return self._records.get(name).has_joined
+
+    def is_share_usable(self, name: str) -> bool:
+        return name in self._services and self._services[name].shared.is_usable(
+            self.read_view(name)
+        )
+
+    def list_share_spaces(self) -> dict[str, DiskSpace]:
+        return {
+            self.read_view(name).share.mount_point: data.shared.space
+            for name, data in self._services.items()
+            if data.shared.space is not None
+        }
 
     def find_share_notice(self, name: str) -> DataObstacle | None:
         """Return why a service is not on its share as declared. It may be running meanwhile."""

@@ -51,6 +51,17 @@ def list_unshared_holders(view: RingView) -> tuple[str, ...]:
     )
 
 
+def list_adding_holders(view: RingView) -> tuple[str, ...]:
+    """Return the other hosts that are expected to add their files to the shared ones."""
+    reports = view.read_reports(view.name)
+    adding = {key for key, report in reports.items() if report.share and report.share.is_adding}
+    return tuple(
+        holder.name
+        for holder in view.list_holders()
+        if holder.member_id in adding and (holder.is_reachable or holder.is_listed)
+    )
+
+
 def is_preparing(view: RingView) -> bool:
     service = view.host.services.get(view.name)
     if service is None or not service.spec.should_run:

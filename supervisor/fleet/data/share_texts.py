@@ -25,9 +25,9 @@ def describe_step(step: Step, seen: Sharing, mount_point: str, accept: str) -> D
         case Step.MOVE_IN:
             return DataObstacle(f"is moving its files to {mount_point}")
         case Step.AWAIT_HOLDER:
-            holders = summarize_names(seen.unshared_holders)
+            holders = summarize_names(seen.awaited_holders)
             reason = f"is waiting for {holders} to move its files to {mount_point}"
-            reports = [peer.report for peer in seen.peers if peer.name in seen.unshared_holders]
+            reports = [peer.report for peer in seen.peers if peer.name in seen.awaited_holders]
             if any(report is None or not report.is_stuck for report in reports):
                 return DataObstacle(reason)
             return _refuse(reason, "repair that host, or remove it from the file if it is lost")

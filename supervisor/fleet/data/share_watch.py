@@ -18,6 +18,7 @@ from supervisor.base import clock
 from supervisor.base.condition import wait_for_event
 from supervisor.fleet.core.shared_data_rules import Fault, Probe, ProbeRequest
 from supervisor.fleet.data.temporary_files import LASTING_S
+from supervisor.model.disk_space import DiskSpace
 
 INTERVAL_S: Final = 5.0
 TIMEOUT_S: Final = 30.0  # A shorter limit would stop the services of a host that is only busy.
@@ -61,6 +62,7 @@ class ShareWatch:
         self._result: Probe | None = None
         self._files_since: float | None = None
         self.challenge = secrets.token_hex(8)
+        self.space: DiskSpace | None = None  # This is None unless the share is attached.
 
     def get_result(self, directory: str, share_id: str) -> Probe | None:
         if self._probed is None:
@@ -89,6 +91,7 @@ class ShareWatch:
         if self._task is not None:
             self._task.cancel()
         self._task = self._wanted = self._probed = self._result = self._files_since = None
+        self.space = None
 
     async def _run(self) -> None:
         while (wanted := self._wanted) is not None:
@@ -121,7 +124,8 @@ class ShareWatch:
             run.cancel()
 
     def _record(self, result: Probe, probed: tuple[ProbeRequest, object]) -> None:
-        previous = self._result
+        previous, self.space = self._result, result.space
+        result = replace(result, space=None)  # It changes all the time, and no step depends on it.
         has_lost_share = result.fault is not None and (previous is None or previous.fault is None)
         if has_lost_share or (previous and previous.is_attached and not result.is_attached):
             self.challenge = secrets.token_hex(8)  # The next mount must be confirmed anew.

@@ -52,6 +52,7 @@ from supervisor.fleet.data.share_texts import describe_database, describe_step
 from supervisor.fleet.data.share_watch import ShareWatch
 from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.tasks import ShareAction, UseShare
+from supervisor.model.disk_space import DiskSpace
 from supervisor.model.lifecycle.events import UP_STATES
 from supervisor.service.data.guard import DataObstacle
 
@@ -99,6 +100,10 @@ class SharedData:
     def has_lasting_files(self) -> bool:
         return self._watch.has_lasting_files
 
+    @property
+    def space(self) -> DiskSpace | None:
+        return self._watch.space
+
     def close(self) -> None:
         self._watch.stop()
         self._mounting.cancel()
@@ -120,9 +125,11 @@ class SharedData:
                 seen,
                 peers=share_observer.list_peers(view),
                 unshared_holders=share_observer.list_unshared_holders(view),
+                adding_holders=share_observer.list_adding_holders(view),
                 own_id=view.own_id,
                 is_assigned=view.is_assigned(view.own_id),
-                is_loaded=self._name in self._host.services or local.must_switch,
+                is_loaded=self._name in self._host.services or local.must_switch or local.is_adding,
+                is_adding=local.is_adding,
                 has_own_files=may_have_files
                 and (local.held is not None or not is_data_dir_empty(self._data_dir)),
                 challenge=self._watch.written_challenge,
@@ -138,6 +145,7 @@ class SharedData:
         is_preparing = share_observer.is_preparing(view)
         return ShareReport(
             has_joined=seen.has_joined,
+            is_adding=seen.is_adding,
             has_own_files=seen.has_own_files,
             has_had_files=local.has_had_files and local.holds_known,
             is_preparing=is_preparing,
@@ -210,6 +218,12 @@ class SharedData:
         if self._is_moving or (seen.has_joined and find_stop_request(seen, self._stop_request)):
             return DataObstacle("is paused while its shared files are moved or restored")
         return self._find_storage_obstacle(view)
+
+    def is_usable(self, view: RingView) -> bool:
+        """Return whether the latest probe has found the share attached, and nothing replaces it."""
+        _, seen = self._look(view)
+        is_attached = seen.probe is not None and seen.probe.is_attached
+        return is_attached and self.find_obstacle(view) is None
 
     def require_storage(self, view: RingView) -> None:
         """Raise an error if a restore on this host would not reach the service's files."""
@@ -291,15 +305,16 @@ class SharedData:
             member_id=view.own_id,
             challenge=self._watch.challenge,
             key=key,
+            adds_files=view.records.get(self._name).is_adding,
         )
         return await run_task(self._host, task)
 
-    def _record_joining(self, share_id: str) -> None:
+    def _record_joining(self, share_id: str, *, is_adding: bool) -> None:
         view = self._read_view()
         home = view.home
         if not home.share_id:
             home = Home(home.number + 1, share_id, view.share)
-        view.records.save(self._name, home=home, has_joined=True)
+        view.records.save(self._name, home=home, has_joined=True, is_adding=is_adding)
 
     async def _attach(self) -> None:
         view = self._read_view()
@@ -309,22 +324,33 @@ class SharedData:
                 self._name, has_joined=True, held=None, has_had_files=False, staged=""
             )
         self._may_be_mounted = True
+        is_adding = view.records.get(self._name).is_adding
         service = self._host.services.get(self._name)
         try:
             if service is not None:  # A user's ID cannot change while it has a process.
                 await service.relays.leave_user()
-            self._record_joining(await self._run(ShareAction.ATTACH))
+            self._record_joining(await self._run(ShareAction.ATTACH), is_adding=False)
         finally:
             if service is not None:
                 service.preparation.forget_release()  # Its user may have another ID now.
         self._watch.stop()
+        if is_adding:
+            message = f"its files have moved to {view.share.path}; nothing was lost"
+            self._host.journal.write("service", self._name, message)
 
     async def _detach(self, *, is_leaving: bool) -> None:
         await self._run(ShareAction.LEAVE if is_leaving else ShareAction.DETACH)
         self._may_be_mounted = False
         if is_leaving:
             records = self._read_view().records
-            records.save(self._name, has_joined=False, held=None, has_had_files=False, staged="")
+            records.save(
+                self._name,
+                has_joined=False,
+                is_adding=False,
+                held=None,
+                has_had_files=False,
+                staged="",
+            )
 
     async def _move_in(self) -> None:
         key = secrets.token_hex(32)
@@ -333,11 +359,9 @@ class SharedData:
             self._is_moving = True
             try:
                 await self._wait_until(self._is_stopped)
-                self._record_joining(await self._run(ShareAction.MOVE_IN, key))
+                self._record_joining(await self._run(ShareAction.MOVE_IN, key), is_adding=True)
             finally:
                 self._is_moving = False
-        message = f"its files have moved to {self._read_view().share.path}; nothing was lost"
-        self._host.journal.write("service", self._name, message)
 
     async def _move_out(self) -> None:
         key = secrets.token_hex(32)

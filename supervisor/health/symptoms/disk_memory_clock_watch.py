@@ -85,8 +85,10 @@ class HostWatch(HostPart):
             host.root.pkgs,
             *(host.root.service(name) / "data" for name in local_names),
         ]
+        was_low = DISK in self._problems
+        local_reason = await asyncio.to_thread(check_disk_space, paths, was_low=was_low)
         return {
-            DISK: await asyncio.to_thread(check_disk_space, paths, was_low=DISK in self._problems),
+            DISK: local_reason or self._check_shares(was_low=was_low),
             LOW_MEMORY: check_memory(was_low=LOW_MEMORY in self._problems),
             CLOCK: self._check_clock(),
             **{
@@ -94,6 +96,16 @@ class HostWatch(HostPart):
                 for group, reason in self._find_oom_kills().items()
             },
         }
+
+    def _check_shares(self, *, was_low: bool) -> str:
+        """Describe the first share that was nearly full at its latest probe, or return ""."""
+        for mount_point, space in self._host.data_guard.list_share_spaces().items():
+            reason = disk_memory_clock_rules.describe_low_disk(
+                mount_point, free=space.free, size=space.size, inodes=space.inodes, was_low=was_low
+            )
+            if reason:
+                return reason
+        return ""
 
     def _check_clock(self) -> str:
         offset_s = clock.wall() - clock.now()

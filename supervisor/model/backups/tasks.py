@@ -313,7 +313,7 @@ class ShareAction(StrEnum):
     DETACH = "detach"
     LEAVE = "leave"  # Detach, and give the empty data directory back to the service.
     COPY_IN = "copy in"  # Copy the data directory to the share while the service runs.
-    MOVE_IN = "move in"  # Complete that copy, and add it to the shared files.
+    MOVE_IN = "move in"  # Complete that copy, which ATTACH then adds to the shared files.
     COPY_OUT = "copy out"
     MOVE_OUT = "move out"  # Complete that copy, and make it the data directory.
 
@@ -322,7 +322,8 @@ class UseShare(Task[str], frozen=True, kw_only=True):
     """Act on the service's directory on a share, and return that directory's ID.
 
     Without `share_id`, the directory gets an ID unless it has one. `challenge` is what this host's
-    probe has written to it, and `key` is the same for both parts of a move.
+    probe has written to it, and `key` is the same for both parts of a move. `adds_files` says
+    that the supervisor has recorded the result of MOVE_IN.
     """
 
     action: ShareAction
@@ -331,6 +332,7 @@ class UseShare(Task[str], frozen=True, kw_only=True):
     member_id: str
     challenge: str
     key: str = ""
+    adds_files: bool = False
 
 
 class ReadUsage(Task[DatabaseUsage], frozen=True, kw_only=True):

@@ -1,16 +1,28 @@
-"""Read a service's data directory in a thread, although a share may block that thread forever."""
+"""Access a service's data directory in a thread, although a share may block that thread forever."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
+from hart.runtime.local_files import is_on_share
 from steadlib.background import run_in_thread
 from steadlib.errors import UnavailableError
 
 TIMEOUT_S: Final = 2.0
+
+
+async def run_on_data[T](service_dir: Path, work: Callable[[], T]) -> T:
+    """Run work that needs as long as it takes, such as a part of a start.
+
+    A share gets a thread of its own, so that it cannot exhaust the pool that all services need.
+    """
+    if is_on_share(service_dir):
+        return await run_in_thread(work, name="access to a share", nice=0)
+    return await asyncio.to_thread(work)
 
 
 class DataAccess:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 
 if TYPE_CHECKING:
+    from supervisor.model.disk_space import DiskSpace
     from supervisor.model.template_rendering.release import PreparedRelease
     from supervisor.service.instance import Service
 
@@ -45,6 +46,14 @@ class DataGuard:
     def is_shared(self, name: str) -> bool:
         """Return whether a service's data directory is on a share, so that any access may hang."""
         return False
+
+    def is_share_usable(self, name: str) -> bool:
+        """Return whether a shared data directory has the service's files, and may be written."""
+        return False
+
+    def list_share_spaces(self) -> dict[str, DiskSpace]:
+        """Return the space of the attached shares by mount point, without accessing them."""
+        return {}
 
     def has_lost_data(self, name: str) -> bool:
         """Return whether this member of a group is empty, although the group has had data.

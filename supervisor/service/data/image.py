@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
@@ -26,6 +27,7 @@ from steadlib.errors import ErrorCode, ServiceError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.linux.service_user import create_service_user, resolve_service_account
 from steadlib.listing import summarize_names
+from supervisor.service.data.access import run_on_data
 
 
 class ImageStart(Struct, frozen=True, kw_only=True):
@@ -47,7 +49,8 @@ async def prepare_update(
     if release is not None and is_newer and (current := tree.find(release)) is not None:
         current_image = read_image_settings(current.metadata)
         if image or current_image:
-            await asyncio.to_thread(refuse_data_loss, service_dir, current_image, image)
+            check = partial(refuse_data_loss, service_dir, current_image, image)
+            await run_on_data(service_dir, check)
     if image is not None:
         await asyncio.to_thread(unpack_image, service_dir, package, image)
 

@@ -3,17 +3,24 @@
 import os
 import tomllib
 import traceback
+from contextlib import contextmanager
 from itertools import count
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from hart.toml import dumps
 from steadlib.errors import ConflictError, FormatError, UnavailableError
-from tests.support.sim.fleet import fleet_files
+from supervisor.certificates.keeper import CertificateKeeper
+from supervisor.cluster.lease.candidates import build_local_candidate
+from supervisor.health.symptoms import disk_memory_clock_watch
+from supervisor.model.backups.tasks import ShareAction
+from tests.support.sim.fleet import fleet_files, patches, tls_ring
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.fleet_files import add_host, apply, create_token, plan, refuse
 from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.sites import Sites
 
 pytestmark = pytest.mark.simulation
 slow = pytest.mark.slow
@@ -27,6 +34,22 @@ def fleet(two_hosts):
     add_host(two_hosts)
     with assuming_isolation():
         yield two_hosts
+
+
+@pytest.fixture
+def authority(monkeypatch):
+    """Issue certificates. This must precede `fleet`."""
+    monkeypatch.setattr(CertificateKeeper.__init__, "__defaults__", (Sites().begin_order,))
+
+
+@pytest.fixture
+def disk_watch(monkeypatch):
+    """Let the hosts watch their disks. Local ones never fill. This must precede `fleet`."""
+    watch = disk_memory_clock_watch
+    parts = tuple(part for part in patches.MACHINE_PARTS if part is not watch.HostWatch)
+    monkeypatch.setattr(patches, "MACHINE_PARTS", parts)
+    for name in ("check_disk_space", "check_memory"):
+        monkeypatch.setattr(watch, name, lambda *_, **__: "")
 
 
 def render(service=SHARED, hosts=(1, 2, 3), **settings):
@@ -198,17 +221,18 @@ def test_only_a_lasting_error_stops_a_member(fleet):
     assert list_serving(fleet) == ["h1", "h2"]
 
 
-@slow
-def test_a_supervisor_does_not_access_a_data_directory_that_may_hang(fleet, environ, monkeypatch):
-    create_token(fleet, environ)
-    host, callers = fleet.hosts[0], set()
-    apply(fleet, render(), "--yes")
-    (get_data_dir(host, "db") / "1").touch()
-    directory = str(host.root.service("db") / "data")
+@contextmanager
+def forbidding_access(host, monkeypatch):
+    """Fail if a supervisor accesses the data directory, except in a thread for that purpose."""
+    directory, callers = str(host.root.service("db") / "data"), set()
+
+    def is_in_own_thread():
+        return any(item.name == "work_in_own_thread" for item in traceback.extract_stack())
 
     def watch(function):
         def call(*arguments, **options):
-            if arguments and str(arguments[0]).startswith(directory):
+            is_data = arguments and str(arguments[0]).startswith(directory)
+            if is_data and not is_in_own_thread():
                 frames = (
                     item
                     for item in traceback.extract_stack()[-2::-1]
@@ -232,6 +256,17 @@ def test_a_supervisor_does_not_access_a_data_directory_that_may_hang(fleet, envi
             "setxattr",
         ):
             patch.setattr(os, name, watch(getattr(os, name)))
+        yield
+    assert callers == set()
+
+
+@slow
+def test_a_supervisor_does_not_access_a_data_directory_that_may_hang(fleet, environ, monkeypatch):
+    create_token(fleet, environ)
+    host = fleet.hosts[0]
+    apply(fleet, render(), "--yes")
+    (get_data_dir(host, "db") / "1").touch()
+    with forbidding_access(host, monkeypatch):
         fleet.wait(30)
         succeed(host, "svc", "restart", "db")
         succeed(host, "fleet", "backup")
@@ -239,7 +274,80 @@ def test_a_supervisor_does_not_access_a_data_directory_that_may_hang(fleet, envi
         fleet.wait(330)  # This includes the search for drift.
         succeed(host, "fleet", "restore", "--yes")
 
-    assert callers == set()
+
+@pytest.mark.long
+@slow
+def test_an_election_does_not_access_a_share(fleet, monkeypatch):
+    host = fleet.hosts[0]
+    apply(fleet, render(), "--yes")
+    succeed(host, "svc", "stop", "db")
+    service = host.internals.services["db"]
+    with forbidding_access(host, monkeypatch):
+        assert not build_local_candidate(service).has_full_disk
+        assert not host.internals.leases.is_host_empty(service.spec.service_group)
+
+
+@pytest.mark.long
+@slow
+def test_a_certificate_reaches_a_share_from_a_thread(authority, fleet, monkeypatch):
+    host = fleet.hosts[0]
+    apply(fleet, render(hosts=[1]), "--yes")
+    with forbidding_access(host, monkeypatch):
+        succeed(
+            host, "certificate", "authority", "db.default", tls_ring.CA, "--agree-tos", "--for=h1"
+        )
+        succeed(host, "certificate", "add", "db.default", "www.shop.test")
+        fleet.wait(10)
+    # The simulator mounts nothing on the data directory.
+    assert (host.root.service("db") / "data/certificates/www.shop.test/privkey.pem").exists()
+
+
+@pytest.mark.long
+@slow
+def test_a_full_share_is_an_incident(disk_watch, fleet):
+    shares = fleet.data_worker.shares
+    apply(fleet, render(hosts=[1]), "--yes")
+    shares.space = replace(space := shares.space, free=0)
+    fleet.wait(90)
+    assert "/mnt/shared" in fleet.hosts[1].stead("incident", "list").stdout
+    assert check_status(fleet.hosts[1]) == {"h1"}
+    shares.space = space
+    fleet.wait(120)
+    assert check_status(fleet.hosts[1]) == set()
+
+
+@pytest.mark.long
+@slow
+@pytest.mark.parametrize("action", [ShareAction.MOVE_IN, ShareAction.ATTACH])
+@pytest.mark.parametrize("name", ["h1", "h2"])
+def test_a_power_cut_during_a_move_neither_hides_nor_returns_files(
+    fleet, monkeypatch, action, name
+):
+    shares, hosts = fleet.data_worker.shares, fleet.hosts[:2]
+    victim, other = sorted(hosts, key=lambda host: host.name != name)
+    apply(fleet, render({"separate-data": True}, hosts=[1, 2]), "--yes")
+    (get_data_dir(victim, "db") / "1").touch()
+    (get_data_dir(other, "db") / "2").touch()
+    fleet.wait(30)
+
+    def use_until_power_cut(host, task, use=shares.use):
+        result = use(host, task)
+        if host is victim and task.action is action:
+            host.power_off()
+        return result
+
+    with monkeypatch.context() as patch:
+        patch.setattr(shares, "use", use_until_power_cut)
+        fleet.hosts[2].stead("apply", "-", "--yes", "--wait=0", stdin=render(hosts=[1, 2]))
+        fleet.wait(120)
+    assert not victim.is_powered
+    deleted = list_data(other, "db") & {"1"}
+    (get_data_dir(other, "db") / "1").unlink(missing_ok=True)
+    victim.power_on()
+    fleet.wait(150)
+
+    assert list_serving(fleet) == ["h1", "h2"]
+    assert [list_data(host, "db") for host in hosts] == [{"1", "2"} - deleted] * 2
 
 
 @slow

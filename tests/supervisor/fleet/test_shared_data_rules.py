@@ -46,6 +46,14 @@ def test_the_host_with_the_files_chooses_the_home():
     assert decide(home=Home(), unshared_holders=("web1",)) is Step.AWAIT_HOLDER
 
 
+def test_no_host_is_the_first_to_attach_while_another_adds_its_files():
+    adding = {"adding_holders": ("web1",)}
+    assert decide(**adding) is Step.AWAIT_HOLDER
+    assert decide(ATTACHED_AND_FOUND, **adding) is Step.ATTACH
+    assert decide(has_joined=True, is_adding=True, **adding) is Step.ATTACH
+    assert decide(probe=Probe(is_attached=True), has_joined=True, is_adding=True) is Step.ATTACH
+
+
 def test_a_host_that_misses_the_rings_news_stops_when_another_closes_the_share():
     probe = Probe(is_attached=True, closed_by="b")
     assert decide(probe=probe, has_joined=True) is Step.CLOSED

@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import shutil
 import sqlite3
 from contextlib import closing, nullcontext
 from unittest.mock import mock_open, patch
@@ -80,6 +81,14 @@ def test_a_host_finds_only_the_current_challenges_on_its_own_share(run):
 def test_a_share_that_ignores_owners_is_refused(run, monkeypatch):
     monkeypatch.setattr(probe, "TEST_OWNER", probe.TEST_OWNER + 1)
     assert run().fault is Fault.SQUASHED
+
+
+def test_an_attached_share_reports_its_space(run, tmp_path, monkeypatch):
+    run()
+    (tmp_path / "shop.files/web/identity").write_text("1234 3000")
+    (tmp_path / "data").mkdir()
+    monkeypatch.setattr(probe, "is_attached", lambda *_: True)
+    assert run(share_id="1234").space.size == shutil.disk_usage(tmp_path).total
 
 
 def test_the_survey_ignores_what_is_not_data_and_finds_only_real_databases(tmp_path):

@@ -2,11 +2,14 @@
 
 import os
 import shutil
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from hart.root import Root
+from steadlib.errors import ConflictError
 from supervisor.backups.shares import mounting
 from supervisor.backups.worker import sharing
 from supervisor.model.backups.tasks import ShareAction, UseShare
@@ -41,7 +44,7 @@ def share(tmp_path):
     return directory
 
 
-def use(share, action, member_id="a", share_id=""):
+def use(share, action, member_id="a", share_id="", *, adds_files=False):
     task = UseShare(
         service="web",
         action=action,
@@ -50,6 +53,7 @@ def use(share, action, member_id="a", share_id=""):
         member_id=member_id,
         challenge="challenge",
         key="",
+        adds_files=adds_files,
     )
     return sharing.use_share(task)
 
@@ -87,14 +91,72 @@ def test_a_repeated_move_has_the_changes_since_one_that_was_not_recorded(data_di
     (data_dir / "deleted").unlink()
     use(share, ShareAction.COPY_IN)
     use(share, ShareAction.MOVE_IN)
+    use(share, ShareAction.ATTACH, adds_files=True)
     assert read_files(share) == {"changed": "new"}
 
 
-@pytest.mark.parametrize("action", [ShareAction.ATTACH, ShareAction.MOVE_IN])
-def test_a_repeated_move_keeps_the_files_that_another_host_may_use(data_dir, share, action):
-    (data_dir / "1").write_text("first")
+def test_a_move_that_was_not_recorded_adds_no_files(data_dir, share):
+    (data_dir / "1").write_text("own")
     use(share, ShareAction.MOVE_IN)
-    use(share, action, member_id="b")
+    use(share, ShareAction.ATTACH, member_id="b")
+    use(share, ShareAction.ATTACH)
+    assert read_files(share) == {}
+
+
+def test_a_repeated_move_keeps_the_files_that_another_host_may_use(data_dir, share):
+    (data_dir / "1").write_text("first")
+    use(share, ShareAction.MOVE_IN, member_id="b")
+    use(share, ShareAction.ATTACH, member_id="b", adds_files=True)
+    use(share, ShareAction.MOVE_IN)
     (data_dir / "1").unlink()
     use(share, ShareAction.MOVE_IN)
+    use(share, ShareAction.ATTACH, adds_files=True)
     assert read_files(share) == {"1": "first"}
+
+
+@pytest.mark.parametrize("renames", range(5))
+def test_an_interrupted_move_brings_back_no_deleted_file(data_dir, share, monkeypatch, renames):
+    def list_uploads():
+        return {path.name for path in share.glob("data/uploads/*")}
+
+    def rename_until_killed(source, target, rename=Path.rename):
+        if next(calls) == renames:
+            raise InterruptedError
+        return rename(source, target)
+
+    use(share, ShareAction.ATTACH, member_id="b")
+    for directory, names in ((share / "data", ["both", "other"]), (data_dir, ["both", *"123"])):
+        (directory / "uploads").mkdir()
+        for name in names:
+            (directory / "uploads" / name).write_text(name)
+    use(share, ShareAction.MOVE_IN)
+    calls = count(1)
+    if renames:
+        with monkeypatch.context() as patch, suppress(InterruptedError):
+            patch.setattr(Path, "rename", rename_until_killed)
+            use(share, ShareAction.ATTACH, adds_files=True)
+    deleted = list_uploads()
+    shutil.rmtree(share / "data/uploads")
+
+    use(share, ShareAction.ATTACH, adds_files=True)
+
+    assert list_uploads() == set("123") - deleted
+
+
+def test_a_file_that_appears_during_a_move_is_kept_in_both_versions(data_dir, share):
+    (data_dir / "1").write_text("own")
+    use(share, ShareAction.MOVE_IN)
+    (share / "data/1").write_text("other")
+    with pytest.raises(ConflictError):
+        use(share, ShareAction.ATTACH, adds_files=True)
+    (share / "data/1").rename(share / "data/2")
+    use(share, ShareAction.ATTACH, adds_files=True)
+    assert read_files(share) == {"1": "own", "2": "other"}
+
+
+def test_a_file_with_the_name_of_a_journal_is_not_left_behind(data_dir, share):
+    use(share, ShareAction.ATTACH, member_id="b")
+    (share / "data/travel").write_text("other")
+    (data_dir / "travel-journal").write_text("own")
+    with pytest.raises(ConflictError):
+        use(share, ShareAction.MOVE_IN)

@@ -32,8 +32,9 @@ from supervisor.model.backups import log_requests, tasks
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from supervisor.model.backups.source_paths import RECOVERY_FILE, get_transfers_dir
 from supervisor.model.database_usage import DatabaseUsage
+from supervisor.service.data import access
 from tests.support.sim.fleet.patches import get_loop
-from tests.support.sim.fleet.shares import Shares
+from tests.support.sim.fleet.shares import Shares, run_in_thread
 
 BACKUP_KEY = {"STEAD_BACKUP_KEY": "0" * 64}
 LOCATION = "s3://bucket/backups"
@@ -240,4 +241,5 @@ def simulating_data_worker(fleet):
         for module in modules:
             stack.enter_context(patch.object(module, "run_task", worker.run_task))
         stack.enter_context(patch.object(share_watch, "run_probe", worker.shares.run_probe))
+        stack.enter_context(patch.object(access, "run_in_thread", run_in_thread))
         yield worker

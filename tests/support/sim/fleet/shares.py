@@ -10,10 +10,14 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
+from unittest.mock import patch
 
+from hart.runtime.local_files import SHARE_FILE
 from steadlib.errors import ConflictError, UnavailableError
+from steadlib.limits import GIB
 from supervisor.fleet.core.shared_data_rules import Fault, Probe
 from supervisor.model.backups.tasks import ShareAction
+from supervisor.model.disk_space import DiskSpace
 from tests.support.sim.fleet.patches import get_loop
 
 FIRST = "first"
@@ -28,10 +32,22 @@ class Directory:
     share_id: str = ""
     closed_by: str = ""
     challenges: dict = field(default_factory=dict)
+    incoming: dict = field(default_factory=dict)  # The names of each host's files to be added.
 
 
 def list_files(directory):
     return sorted(directory.glob("[0-9]*"))
+
+
+async def run_in_thread(work, **_):
+    """Replace the thread of an access to a share."""
+    loop = get_loop()
+
+    def work_in_own_thread():
+        with patch.object(loop, "call_soon_threadsafe", loop.call_soon):
+            return work()
+
+    return await loop.run_in_executor(None, work_in_own_thread)
 
 
 class Shares:
@@ -43,6 +59,7 @@ class Shares:
     def __init__(self):
         self.mounts, self.hung, self.problem = {}, set(), ""
         self.errors = Counter()
+        self.space = DiskSpace(free=10 * GIB, size=20 * GIB)
         self._directories, self._attached, self._numbers = {}, {}, count(1)
 
     def find_attached(self, host, service):
@@ -100,6 +117,7 @@ class Shares:
                 text: directory.challenges.get(key) == text
                 for key, text in request.challenges.items()
             },
+            space=self.space if is_attached else None,
             is_empty=not files,
             has_files=bool(files),
             database=next((path.name for path in files if path.suffix == ".db"), ""),
@@ -114,24 +132,32 @@ class Shares:
         assert is_copy or host.process(task.service) is None, "the data changes under its service"
         if task.action in (ShareAction.DETACH, ShareAction.LEAVE):
             self._attached.pop(key, None)
+            if task.action is ShareAction.LEAVE:
+                local.with_name(SHARE_FILE).unlink(missing_ok=True)
             return ""
         directory = self._identify(host, task)
         if self.problem and task.action in (ShareAction.MOVE_IN, ShareAction.MOVE_OUT):
             raise ConflictError("the move", self.problem)
         if task.action is ShareAction.MOVE_IN:
-            for path in list_files(local):
-                shutil.copy(path, directory.path)
+            names = (path.name for path in list_files(local))
+            missing = [name for name in names if not (directory.path / name).exists()]
+            directory.incoming[task.member_id] = missing
         elif task.action is ShareAction.ATTACH:
+            for name in directory.incoming.pop(task.member_id, ()) if task.adds_files else ():
+                shutil.copy(local / name, directory.path)
             directory.closed_by = (
                 "" if directory.closed_by == task.member_id else directory.closed_by
             )
             for path in list_files(local):
                 path.unlink()
+            local.parent.mkdir(parents=True, exist_ok=True)
+            local.with_name(SHARE_FILE).write_text(task.directory)
             self._attached[key] = directory
         elif task.action is ShareAction.MOVE_OUT:
             assert not self.list_users(host, task.service), "another member uses the data"
             directory.closed_by = task.member_id
             del self._attached[key]
+            local.with_name(SHARE_FILE).unlink()
             shutil.copytree(directory.path, local, dirs_exist_ok=True)
         return directory.share_id
 
