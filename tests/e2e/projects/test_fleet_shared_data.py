@@ -136,7 +136,8 @@ class Visitors:
 
     def assert_served_by(self, *hosts):
         for host in hosts:
-            assert self.acknowledged - self.list_uploads(host) == set()
+            expected = set(self.acknowledged)  # Uploads may continue after the list is made.
+            assert expected - self.list_uploads(host) == set()
 
 
 def wait_until_named(ann, host, reason):
