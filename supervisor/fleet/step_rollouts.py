@@ -126,9 +126,8 @@ class StepRollouts:
     ) -> None:
         fallback = self._read_good_state(good_release)
         rollout = self._build_open(target, fallback, spec, StepState.RUNNING, self._step.id)
-        # A return starts an older release, which cannot overlap, so it keeps the file's batches.
         if self._step.is_overlapping and target != fallback:
-            rollout = replace(rollout, policy=rollout.policy.as_single_batch())
+            rollout = replace(rollout, is_overlapping=True)
         if target == fallback:
             # This can only revert an unfinished rollout. `urgent` ignores freezes and windows.
             rollout = replace(rollout, urgent=True)

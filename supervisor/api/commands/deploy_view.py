@@ -192,7 +192,7 @@ def build_status(host: Host, rollout: Rollout) -> RolloutStatus:
         to=str(rollout.target),
         from_=str(rollout.base),
         desired=str(rollout.desired),
-        policy=rollout.policy.describe(),
+        policy=rollout.describe_policy(),
         by=rollout.author,
         operator_reason=rollout.proposal_reason,
         last_command_reason=rollout.command_reason,

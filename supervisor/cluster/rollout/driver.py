@@ -332,6 +332,7 @@ class RolloutDriver(HostPart):
         # The input to the last decision, if that decision changed nothing.
         unchanged_inputs: MemberInputs | None = None
         for _ in range(DECISIONS_PER_PASS):
+            await member.measure_overlap()
             rollout = self.observed.get_rollout(member.group)
             now = clock.now()
             # Other members are irrelevant once the rollout has ended.

@@ -114,6 +114,7 @@ class LocalMember:
         self.last_error = ""  # The reason why the last step could not be saved or carried out.
         self._is_resting = False  # Whether only a change can lead to another decision.
         self._clients_awaited_since = inf
+        self._can_overlap = False
         self._next_write_at = 0.0
         self._reason_due_at = 0.0  # When to publish a pending new reason, or 0 if there is none.
         self._restarts_base = self._has_lost_overlap()
@@ -438,6 +439,14 @@ class LocalMember:
             return False
         return record.pin is None or service.configuration.state.effective_version >= record.pin
 
+    async def measure_overlap(self) -> None:
+        """Find out whether this member could skip its turn. Call this just before a decision."""
+        rollout, service = self._observed.get_rollout(self.group), self.service
+        is_prepared = self.local_state.report.step is RolloutStep.PREPARED
+        self._can_overlap = False
+        if is_prepared and service is not None and rollout is not None and rollout.is_overlapping:
+            self._can_overlap = rollout.open and await service.overlap.can_update_without_downtime()
+
     def collect_inputs(self, rollout: Rollout | None, now: float) -> MemberInputs:
         """Observe the service, update the timers and return the input for the next decision."""
         self._discount_stall(now)
@@ -489,6 +498,8 @@ class LocalMember:
             has_served=has_served,
             is_failing=service is not None and service.machine.is_failing,
             is_leader=is_leader,
+            can_overlap=self._can_overlap,
+            has_old_instance=service is not None and service.overlap.is_old_available,
             is_waiting_for_data=bool(service and service.preparation.data_obstacle),
             serving_peers=frozenset() if has_served else self._find_serving_peers(),
             is_restarting_base=self._restarts_base,

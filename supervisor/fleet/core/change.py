@@ -55,7 +55,7 @@ class GroupStep(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_ahead: Whether an unfinished earlier change had already taken the group from its base.
         is_hurried: Whether requests fail until the group has a new secret, so that each restarted
             member has to stay healthy only briefly.
-        is_overlapping: Whether all members get the release at once, each beside its old instance.
+        is_overlapping: Whether a member that can run both releases together skips its turn.
         servers: The groups whose steps in this round let the group's new login work.
         newest_version: The group's newest version when the step was published. A later one is a
             change by hand, which the step would overwrite.

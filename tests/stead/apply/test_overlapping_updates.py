@@ -1,10 +1,14 @@
 """A site whose hosts can all overlap gets a release on all of them at once."""
 
+from contextlib import contextmanager
+from unittest.mock import patch
+
 import pytest
 from msgspec.structs import replace
 
 from stead.apply import plan_inputs
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.service.zero_downtime import overlap
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -30,6 +34,20 @@ def fleet(tmp_path, environ):
 def build_file(release, keys):
     hosts = '[fleet]\ncertificates = "none"\n[hosts]\nh1 = ["web"]\nh2 = ["web"]\nh3 = ["web"]\n'
     return f'{hosts}[service.web]\nident = "{release}"\nroles = ["web"]\n{keys}'
+
+
+@contextmanager
+def without_memory(fleet):
+    """Let no host overlap, and yield the number of serving hosts at each moment."""
+    counts = []
+
+    def count():
+        counts.append(sum(host.internals.services["web"].serving for host in fleet.hosts[:3]))
+        fleet.world.after(0.1, count)
+
+    count()
+    with patch.object(overlap.memory, "check_memory", lambda *_: "the memory is full"):
+        yield counts
 
 
 def measure_spread(fleet, release):
@@ -73,8 +91,8 @@ def test_a_fleet_that_has_begun_with_turns_keeps_them(fleet, monkeypatch):
     def build_as_older(*arguments):
         return replace(build(*arguments), defaults_version=0, may_skip_turns=False)
 
-    with monkeypatch.context() as patch:
-        patch.setattr(plan_inputs, "build_declaration", build_as_older)
+    with monkeypatch.context() as context:
+        context.setattr(plan_inputs, "build_declaration", build_as_older)
         apply(fleet, build_file(fleet.publish("t/web/1", OVERLAP), SITE), "--yes")
     for version in (2, 3):
         release = fleet.publish(f"t/web/{version}", OVERLAP)
@@ -91,10 +109,58 @@ def test_the_rollback_of_an_update_at_once_takes_turns(fleet, index):
         apply(fleet, build_file(release, SITE).replace("[hosts]", "[hosts]\nh4 = []"), "--yes")
     host = fleet.hosts[index]
 
-    def read_batch_size():
-        rollout = host.internals.rollouts.get_rollout(ServiceGroup.parse("web.default"))
-        return rollout.policy.max_unavailable.count_for_group(3)
+    assert measure_spread(fleet, release) < 5
+    with without_memory(fleet) as counts:
+        run(host, "rollout", "rollback", "web.default", "--wait", "600")
+    assert min(counts) == 2
 
-    assert read_batch_size() == 3
-    run(host, "rollout", "rollback", "web.default", "--wait", "600")
-    assert read_batch_size() == 1
+
+def begin_update(fleet):
+    """Begin an update at once, which only h3 has yet to finish, and return the old release."""
+    keys = f'{SITE}update.min_healthy_time = "60s"'
+    old = fleet.publish("t/web/1", OVERLAP)
+    apply(fleet, build_file(old, keys), "--yes")
+    apply(fleet, build_file(fleet.publish("t/web/2", OVERLAP), keys), "--yes", "--wait", "0")
+    assert fleet.wait_for(lambda: len(list_releases(fleet)) == 6, 60)
+    for _ in range(15):  # Each stall prolongs the host's health-check period.
+        fleet.hosts[2].hang_supervisor(4)
+        fleet.wait(5)
+    assert fleet.wait_for(lambda: list_releases(fleet).count(old) == 1, 120)
+    return old
+
+
+def list_releases(fleet):
+    running = (item for item in fleet.processes if item.service == "web" and item.ended_at is None)
+    return [item.config["release"] for item in running]
+
+
+def is_finished(fleet):
+    return not fleet.hosts[0].internals.rollouts.get_rollout(ServiceGroup.parse("web.default")).open
+
+
+@pytest.mark.parametrize("cause", ["abort", "crash"])
+def test_an_open_update_at_once_rolls_back_in_turns(fleet, cause):
+    old = begin_update(fleet)
+    with without_memory(fleet) as counts:
+        if cause == "abort":
+            run(fleet.hosts[0], "rollout", "abort", "web.default", "--wait", "0")
+        else:
+            fleet.hosts[2].exit("web", code=1)
+        assert fleet.wait_for(lambda: is_finished(fleet), 600)
+    assert (min(counts), list_releases(fleet)) == (2, [old] * 3)
+
+
+@pytest.mark.parametrize(("keys", "least"), [("", 2), ('update.max_unavailable = "100%"', 0)])
+def test_hosts_that_can_no_longer_overlap_take_turns_in_a_retry(fleet, keys, least):
+    old = fleet.publish("t/web/1", OVERLAP)
+    apply(fleet, build_file(old, SITE + keys), "--yes")
+    run(fleet.hosts[0], "rollout", "freeze")
+    fleet.wait(5)
+    new = fleet.publish("t/web/2", OVERLAP)
+    apply(fleet, build_file(new, SITE + keys), "--yes", "--wait", "0")
+    fleet.wait(20)
+    with without_memory(fleet) as counts:
+        run(fleet.hosts[0], "rollout", "retry", "web.default", "--wait", "0")
+        run(fleet.hosts[0], "rollout", "unfreeze")
+        assert fleet.wait_for(lambda: is_finished(fleet), 600)
+    assert (min(counts), list_releases(fleet)) == (least, [new] * 3)

@@ -451,8 +451,7 @@ async def rollback(host: Host, request: RollBack, say: ProgressCallback) -> Roll
     refuse_new_secret_references(host, group, last_good_state.config_id, request)
     author = format_author(host, request)
     reason = append_reason(host, f"rollback by {author}", request.why)
-    # A fleet may have updated all members at once, each beside its old instance. On the way back,
-    # they may be unable to overlap, and would all stop together.
+    # A fleet's step may have had a policy of its own, such as one batch for a database's upgrade.
     policy = host.proposer.policy_of(group) if rollout.mark is not None else rollout.policy
     if request.policy is not None:
         policy = update_policy.read(request.policy, "policy", policy)

@@ -24,6 +24,8 @@ Moving forward:
 - The first member runs a new release's init and release hooks alone, because they may migrate a
   database and few migration tools take a lock. If that member leaves or fails, the next one takes
   over.
+- In an *overlapping* rollout, a member skips its turn if it can start the target beside the base
+  just now, because it then stays available. Every other switch takes a turn, as does a rollback.
 
 Rolling back:
 
@@ -62,6 +64,8 @@ In both directions:
   an alarm in the same rollout reverses the step, and the member stays active while it reverses.
   A member whose traffic check is unfinished also reverses when the rollout rolls back, so that no
   more of its users get the errors. So does one that waits for data, which may never come.
+  In an overlapping rollout, all members may be switching. One whose new instance serves alone
+  therefore finishes its step, and reverts in its turn.
 - Serving members wait for an unreachable member, because its state is unknown. Only a rollback
   continues without it, so that a dead host cannot keep the others on a bad release. The rollback
   first waits for twice the policy's deadline, which is long enough for a turn and its reversal.
@@ -301,11 +305,19 @@ def _decide_active_step(rollout: Rollout | None, me: MemberInputs, view: View) -
         and rollout is not None
         and rollout.open
         and rollout.is_same_attempt(me.local_state.report)
+        and _may_reverse(rollout, me)
     ):
         progress = RolloutProgress(rollout, me.id, me.local_state, view)
         if progress.is_rolling_back and not progress.has_no_healthy_base:
             return RolloutDecision(RolloutAction.REVERT, progress.describe_rollback_cause())
     return decision
+
+
+def _may_reverse(rollout: Rollout, me: MemberInputs) -> bool:
+    """Return whether a switching member may return to the base without waiting for a turn."""
+    runs_target = me.local_state.target.matches(me.running_state)
+    would_stop_serving = me.serving and runs_target and not me.has_old_instance
+    return not (rollout.is_overlapping and would_stop_serving)
 
 
 def _continue_active_step(rollout: Rollout | None, me: MemberInputs) -> RolloutDecision:
@@ -319,7 +331,8 @@ def _continue_active_step(rollout: Rollout | None, me: MemberInputs) -> RolloutD
     if report.step is not RolloutStep.SWITCHING:
         return _finish_rollback(me)
     if rollout is not None and rollout.is_same_attempt(report):
-        if rollout.forced_rollback_reason and rollout.position_of(me.id) is not None:
+        is_in_roster = rollout.position_of(me.id) is not None
+        if rollout.forced_rollback_reason and is_in_roster and _may_reverse(rollout, me):
             return RolloutDecision(
                 RolloutAction.REVERT,
                 rollout.alarm_reason or f"rolling back: {rollout.forced_rollback_reason}",
@@ -550,7 +563,8 @@ def _decide_forward(progress: RolloutProgress, position: int, me: MemberInputs) 
         )
     if blocker := find_turn_blocker(progress, position, me):
         return RolloutDecision(RolloutAction.WAIT, blocker)
-    if me.carries_load and (shortage := describe_capacity_shortage(progress, me.id)):
+    costs_capacity = me.carries_load and not _skips_turn(rollout, me)
+    if costs_capacity and (shortage := describe_capacity_shortage(progress, me.id)):
         return _wait_for_capacity(progress, me.id, shortage)
     if me.turn_blocked_reason and not rollout.urgent:
         return RolloutDecision(RolloutAction.WAIT, me.turn_blocked_reason)
@@ -559,6 +573,11 @@ def _decide_forward(progress: RolloutProgress, position: int, me: MemberInputs) 
     return RolloutDecision(
         RolloutAction.BEGIN, f"starting the update (host {position + 1} of {len(rollout.roster)})"
     )
+
+
+def _skips_turn(rollout: Rollout, me: MemberInputs) -> bool:
+    """Return whether the member's present instance would serve throughout its switch."""
+    return rollout.is_overlapping and me.can_overlap and rollout.base.matches(me.running_state)
 
 
 def _decide_if_not_serving(rollout: Rollout, me: MemberInputs) -> RolloutDecision | None:
@@ -649,7 +668,7 @@ def find_turn_blocker(progress: RolloutProgress, position: int, me: MemberInputs
     earlier = unfinished & positions_before(position - progress.max_unavailable + 1)
     if _is_group_down(progress, me):
         earlier &= ~progress.where(is_switching)
-    if (entry := progress.first_entry(earlier)) is not None:
+    if (entry := progress.first_entry(earlier)) is not None and not _skips_turn(rollout, me):
         return f"waiting for {entry.name} ({progress.step(entry)})"
     # A member that has withdrawn verifies nothing, so the next one becomes a canary.
     canaries = list(

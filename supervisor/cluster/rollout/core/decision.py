@@ -154,6 +154,10 @@ class MemberInputs(Struct, frozen=True, kw_only=True):
     has_served: bool = True  # Whether the service has ever been healthy on this host, in any state.
     is_failing: bool = False  # Whether the service has stopped working and has not recovered.
     is_leader: bool = False
+    # Whether a new instance could start beside the present one now. This is measured only while the
+    # member waits for its turn in an overlapping rollout.
+    can_overlap: bool = False
+    has_old_instance: bool = False  # Whether the replaced instance could take the requests back.
     is_waiting_for_data: bool = False  # Whether the service must not start with the data it has.
     # The group's other serving members. This is empty once the service has been healthy here.
     serving_peers: frozenset[MemberId] = frozenset()

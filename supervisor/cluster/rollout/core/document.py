@@ -158,6 +158,8 @@ class Rollout:
     policy: Policy = DEFAULT_POLICY
     mode: Mode = Mode.FORWARD
     urgent: bool = False  # Whether to ignore deployment windows and freezes.
+    # Whether the target can start beside the base, so that members may skip their turns.
+    is_overlapping: bool = False
     skipped: tuple[RolloutOutcome, ...] = ()
     quarantine: tuple[QuarantinedRelease, ...] = ()
     result: Result = Result.OPEN
@@ -242,6 +244,10 @@ class Rollout:
     def all_outcomes(self) -> tuple[RolloutOutcome, ...]:
         return (*self.outcomes, *self.skipped, *self.left_out)
 
+    def describe_policy(self) -> str:
+        exception = "; hosts that can overlap skip their turns" if self.is_overlapping else ""
+        return self.policy.describe() + exception
+
     def position_of(self, member: MemberId) -> int | None:
         if not self._positions:
             self._positions.update(
@@ -314,6 +320,8 @@ class Rollout:
         }
         if self.urgent:
             encoded["urgent"] = True
+        if self.is_overlapping:
+            encoded["overlapping"] = True
         encoded |= {
             "skipped": _encode_outcomes(self.skipped),
             "quarantine": quarantine_rows,
@@ -473,6 +481,7 @@ def read(record: Record, group: ServiceGroup) -> Rollout:
         policy=Policy.from_wire(fields.get("policy"), subject),
         mode=mode,
         urgent=fields.get("urgent") is True,
+        is_overlapping=fields.get("overlapping") is True,
         skipped=_parse_outcomes(fields.get("skipped"), subject),
         quarantine=_parse_quarantine(
             fields.get("quarantine"), fields.get("by_restore"), fields.get("by_command"), subject

@@ -332,9 +332,10 @@ class RolloutProgress:
         """The members that run the base and will never begin their turn.
 
         They would have to wait for a member that stopped before its own turn. Members in another
-        state are excluded, because they must still roll back.
+        state are excluded, because they must still roll back. In an overlapping rollout, any member
+        may have skipped its turn.
         """
-        if self.rollout.target == self.rollout.base:
+        if self.rollout.target == self.rollout.base or self.rollout.is_overlapping:
             return 0
         stopped = self.where(has_stopped_with_base)
         if not stopped:
