@@ -119,13 +119,18 @@ class ChangeDriver(HostPart):
     def _list_actions(self, change: ChangeProgress) -> dict[str, StepAction]:
         """Return the due actions that may need a write.
 
-        A change that this host has seen succeed is never undone, whatever a mark says later.
+        A change that this host has seen succeed is never undone, whatever a mark says later. Only
+        restored data can still take it along, if the restore's lead was cut off during the trial.
         """
         memory, change_id = self._memory.current, change.change.id
         if change.is_done and change_id not in memory.done_changes:
             with suppress(SteadError):
                 self._memory.save(done_changes=(*memory.done_changes, change_id)[-DONE_KEPT:])
-        if change.has_failed and change_id in memory.done_changes:
+        if (
+            change.has_failed
+            and change_id in memory.done_changes
+            and not change.restore_trial.failure
+        ):
             return {}
         return {
             group: action

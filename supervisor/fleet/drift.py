@@ -145,7 +145,7 @@ def _examine_group(view: FleetView, group: str) -> Iterator[Finding]:
         culprit = ""
         if change is not None and progress is not None and change.has_failed:
             culprit = _find_culprit(change, progress)
-            text = _describe_failed_step(progress, culprit)
+            text = _describe_failed_step(change, progress, culprit)
         # Only a document in format 1 has rejections.
         elif reason := view.states.rejections.get(group.partition(".")[0]):
             text = f"was rolled back: {reason}"
@@ -162,7 +162,7 @@ def _find_culprit(change: ChangeProgress, progress: StepProgress) -> str:
     return culprit.step.group if culprit is not None else ""
 
 
-def _describe_failed_step(progress: StepProgress, culprit: str) -> str:
+def _describe_failed_step(change: ChangeProgress, progress: StepProgress, culprit: str) -> str:
     if culprit == progress.step.group:
         return f"was rolled back: {progress.reason}"
     # A step `is_ahead` if an unfinished earlier change had already changed the group.
@@ -170,7 +170,8 @@ def _describe_failed_step(progress: StepProgress, culprit: str) -> str:
     outcome_text = "was rolled back" if has_begun else "was not changed"
     if progress.state is StepState.STAYS:
         outcome_text = "has stopped halfway"
-    return f"{outcome_text}, because {culprit or 'another group'} has failed"
+    cause = f"{culprit} has failed" if culprit else change.describe_failure()
+    return f"{outcome_text}, because {cause}"
 
 
 def _examine_change(view: FleetView, change: ChangeProgress) -> Iterator[Finding]:

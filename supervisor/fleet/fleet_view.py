@@ -48,6 +48,7 @@ from supervisor.fleet.core.service_ownership import Memory
 from supervisor.fleet.core.service_statuses import CONVERGED
 from supervisor.fleet.core.serving_check import Expectation, require_serving
 from supervisor.fleet.core.status_types import FleetHost, FleetRevision, FleetService
+from supervisor.fleet.data.restore_trial import read_trial
 from supervisor.fleet.group_states import NO_CONFIG, GroupStates
 from supervisor.fleet.permits import is_approval_usable
 from supervisor.model.groups.census import GroupMember
@@ -214,7 +215,8 @@ class FleetView:
 
     def _read_change(self, change: Change) -> ChangeProgress:
         steps = tuple(map(self._read_state, change.steps))
-        progress = ChangeProgress(change, steps, change.list_renames(self.declaration))
+        trial = read_trial(self.host, change.restore)
+        progress = ChangeProgress(change, steps, change.list_renames(self.declaration), trial)
         if progress.is_done:  # The rest costs a pass over the hosts, and no longer matters.
             return progress
         return replace(progress, steps=tuple(map(self._add_group_facts, steps))).hold_servers()

@@ -144,7 +144,8 @@ def observe_restore(host: Host, restore_id: str, hosts: Mapping[str, str]) -> Ch
         and pending.id == restore_id
         and outcome.state is not ChangeState.PENDING
     ):
-        reason = data.restore_lead.progress if change is None else "is waiting for the rollouts"
+        is_led = change is None or data.restore_lead.is_active
+        reason = data.restore_lead.progress if is_led else "is waiting for the rollouts"
         return ChangeOutcome(ChangeState.PENDING, subject, reason, "stead fleet status")
     if not is_returned or outcome.state is ChangeState.PENDING:
         return outcome

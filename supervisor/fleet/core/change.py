@@ -15,6 +15,7 @@ state in the group's rollout document, so a change needs no controller.
 - To rotate a password, a server first accepts a second one, to which its clients then switch. The
   server does not return while a client that has run before keeps using the second password.
 - Whatever the edit removes is retained until all steps are done.
+- A change with a restore is not done while the restore is on trial, and fails if the data returns.
 - A change can have later *rounds*, as when a server drops a password that its clients have left.
   Each round is a change of its own, which begins once the previous one is done.
 
@@ -109,9 +110,16 @@ class ChangeRestore(Struct, frozen=True):
     """The restore that begins with a change, and returns if that fails (see restore_rules.py)."""
 
     id: str
-    services: tuple[str, ...]
+    services: tuple[str, ...]  # The lead's is the first.
     groups: tuple[str, ...]  # Those of these services and of their clients.
     may_return: bool
+
+
+class RestoreTrial(Struct, frozen=True):
+    """What the lead of a change's restore says. `failure` is why it has put the data back."""
+
+    is_open: bool = False
+    failure: str = ""
 
 
 class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -263,19 +271,26 @@ class ChangeProgress(Struct, frozen=True):
     change: Change
     steps: tuple[StepProgress, ...]
     renames: tuple[tuple[str, str], ...] = ()  # The result of `Change.list_renames`.
+    restore_trial: RestoreTrial = RestoreTrial()
 
     @property
     def has_failed(self) -> bool:
-        return any(progress.state in FAILURE_STATES for progress in self.steps)
+        has_failed_step = any(progress.state in FAILURE_STATES for progress in self.steps)
+        return has_failed_step or bool(self.restore_trial.failure)
+
+    @property
+    def _is_restore_kept(self) -> bool:
+        return not (self.restore_trial.is_open or self.restore_trial.failure)
 
     @property
     def is_complete(self) -> bool:
         """Whether the hosts may carry out the change's removals."""
-        return all(progress.is_passed for progress in self.steps)
+        return self._is_restore_kept and all(progress.is_passed for progress in self.steps)
 
     @property
     def is_done(self) -> bool:
-        return all(progress.state is StepState.DONE for progress in self.steps)
+        are_steps_done = all(progress.state is StepState.DONE for progress in self.steps)
+        return are_steps_done and self._is_restore_kept
 
     @property
     def is_returning(self) -> bool:
@@ -336,7 +351,7 @@ class ChangeProgress(Struct, frozen=True):
 
     def describe_failure(self) -> str:
         if (culprit := self.find_culprit()) is None:
-            return "another group has failed"
+            return self.restore_trial.failure or "another group has failed"
         return f"{culprit.step.group} {culprit.reason or 'has failed'}"
 
     def list_actions(self) -> dict[str, StepAction]:

@@ -8,8 +8,8 @@ the restore: every other part begins its generation when it sees it, even after 
   the data that it has replaced, and the other parts follow again.
 - A restore that also returns to an earlier release is tied to a change of the fleet. The parts then
   begin when that change is published, and return if it fails. A service waits for its step, so that
-  its present release never migrates the restored data. Such a restore stays once its services and
-  their clients have finished their steps.
+  its present release never migrates the restored data. The lead begins its watch once the services
+  and their clients have finished their steps. If the data returns then, the change fails too.
 - Nothing returns to a state that did not work, or after another host has taken the data over.
 - If the lead is lost while it watches, the restore stays.
 """
@@ -38,15 +38,20 @@ class ChangeStanding(Enum):
     ENDED = auto()
 
 
+def may_return_with(change: Change) -> bool:
+    """Return whether both the data and the releases from before a change are known to work."""
+    do_releases_return = all(step.may_return or step.is_addition for step in change.steps)
+    return change.restore is not None and change.restore.may_return and do_releases_return
+
+
 def judge_change(progress: ChangeProgress | None, change: Change | None) -> ChangeStanding:
     """Return the standing of a restore's change. `progress` is that of its present round."""
     if progress is None or change is None or change.restore is None:
         return ChangeStanding.NONE
     if progress.has_failed or any(item.is_rolling_back for item in progress.steps):
         is_first_round = progress.change.id == change.id
-        do_releases_return = all(step.may_return or step.is_addition for step in change.steps)
-        may_return = change.restore.may_return and is_first_round and do_releases_return
-        return ChangeStanding.UNDONE if may_return else ChangeStanding.ENDED
+        is_undone = is_first_round and may_return_with(change)
+        return ChangeStanding.UNDONE if is_undone else ChangeStanding.ENDED
     # Other groups may wait for days, and the restored data takes writes meanwhile.
     steps = (item for item in progress.steps if item.step.group in change.restore.groups)
     is_open = progress.change.id == change.id and not all(item.is_passed for item in steps)
@@ -123,7 +128,9 @@ def _decide_after_beginning(seen: PartSituation) -> PartAction:
         return PartAction.WAIT if seen.elapsed_s < WATCH_MAX_S else PartAction.FINISH
     if seen.is_lead_reachable:
         return PartAction.WAIT if seen.is_lead_active else PartAction.FINISH
-    return PartAction.FINISH if seen.change is ChangeStanding.ENDED else PartAction.WAIT
+    # A lead that is only cut off may yet return. A much later failure of the change must not count.
+    is_overdue = seen.change is ChangeStanding.ENDED and seen.elapsed_s >= WATCH_MAX_S
+    return PartAction.FINISH if is_overdue else PartAction.WAIT
 
 
 class WatchedGroup(Struct, frozen=True, kw_only=True):

@@ -55,19 +55,24 @@ class DataRecords:
 
     def read_reports(self, name: str) -> dict[str, DataReport]:
         """Return the other hosts' reports about a service, by their member IDs."""
-        records = self._host.records
-        keys = self._changes.read_changed_keys(records.changes)
+        keys = self._changes.read_changed_keys(self._host.records.changes)
         if keys is None or any(f"/{FACT_PREFIX}" in key for key in keys):
             self._reports.clear()
         if name not in self._reports:
-            reports = {}
-            for member in records.find_members_with_fact(FACT_PREFIX + name):
-                fact = records.get(fact_prefix(member) + FACT_PREFIX + name)
-                if fact is not None and fact.body is not None:
-                    reports[member.hex()] = _parse_report(fact.body)
+            reports = read_published_reports(self._host, name)
             reports.pop(self._host.sys.member_id, None)
             self._reports[name] = dict(sorted(reports.items()))
         return self._reports[name]
+
+
+def read_published_reports(host: Host, name: str) -> dict[str, DataReport]:
+    """Return all reports about a service that the ring has, by member ID."""
+    reports = {}
+    for member in host.records.find_members_with_fact(FACT_PREFIX + name):
+        fact = host.records.get(fact_prefix(member) + FACT_PREFIX + name)
+        if fact is not None and fact.body is not None:
+            reports[member.hex()] = _parse_report(fact.body)
+    return reports
 
 
 @lru_cache(maxsize=256)  # The hosts that only know of a service publish the same bytes.

@@ -7,7 +7,7 @@ needs the command only until the restore has begun.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Final
@@ -25,7 +25,12 @@ from supervisor.fleet.core.data_reports import PendingRestore, RestoreOrder, Res
 from supervisor.fleet.core.restore_rules import ChangeStanding
 from supervisor.fleet.data.client_pause import REPLY_S, ClientPause
 from supervisor.fleet.data.restore_part import RestorePart, find_change, is_taken_over
-from supervisor.fleet.data.restore_watch import Watcher, list_affected, list_serving
+from supervisor.fleet.data.restore_watch import (
+    Watcher,
+    list_affected,
+    list_serving,
+    list_still_running,
+)
 from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.worker_tasks import Activity
 from supervisor.model.lifecycle.order import stop_order
@@ -100,9 +105,11 @@ class RestoreLead:
                     )
                     await wish.publish(restore, frozenset(groups[name] for name in serving))
                 self._begin_own_part(pending)
-            if may_return and find_change(self._host, pending.id)[0] is ChangeStanding.NONE:
-                watcher = Watcher(pending.id, hosts, serving)
-                self._work.ensure(pending.id, partial(self._watch, watcher))
+            _, progress = find_change(self._host, pending.id)
+            if may_return and (progress is None or restore_rules.may_return_with(progress.change)):
+                has_change = progress is not None
+                watch = partial(self._watch, pending, hosts, serving, has_change=has_change)
+                self._work.ensure(pending.id, watch)
         finally:
             self._is_beginning = False
             self._wake()
@@ -123,8 +130,20 @@ class RestoreLead:
             failure = progress.describe_failure()
         self._work.ensure((pending.id, "return"), partial(self._return, failure))
 
-    async def _watch(self, watcher: Watcher) -> None:
-        while True:
+    async def _watch(
+        self,
+        pending: PendingRestore,
+        hosts: Mapping[str, str],
+        serving: Collection[str],
+        *,
+        has_change: bool,
+    ) -> None:
+        self.progress = "is waiting for the rollouts"
+        while self._awaits_steps(pending):  # noqa: ASYNC110  The rollouts signal nothing.
+            await asyncio.sleep(WATCH_POLL_S)
+        names = list_still_running(self._read_view(), serving) if has_change else serving
+        watcher = Watcher(pending.id, hosts, names)
+        while not has_change or self._can_fail_change(pending):
             watch = watcher.observe(self._read_view())
             result = restore_rules.judge_watch(watch)
             if result.is_kept:
@@ -135,6 +154,16 @@ class RestoreLead:
             awaited = ", ".join([*watch.absent_s, *watch.list_unavailable()])
             self.progress = f"is waiting for {awaited}" if awaited else "is watching for failures"
             await asyncio.sleep(WATCH_POLL_S)
+
+    def _awaits_steps(self, pending: PendingRestore) -> bool:
+        is_open = find_change(self._host, pending.id)[0] is ChangeStanding.OPEN
+        return is_open and self._part.get_pending(self._read_view()) is not None
+
+    def _can_fail_change(self, pending: PendingRestore) -> bool:
+        """Return whether the releases would follow the data, which a later apply rules out."""
+        standing, progress = find_change(self._host, pending.id)
+        is_first_round = progress is not None and progress.change.restore is not None
+        return standing is ChangeStanding.ENDED and is_first_round
 
     async def _return(self, failure: str) -> None:
         view = self._read_view()

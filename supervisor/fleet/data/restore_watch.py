@@ -34,6 +34,13 @@ def list_serving(view: RingView, parts: Iterable[str]) -> list[str]:
     return serving
 
 
+def list_still_running(view: RingView, names: Iterable[str]) -> list[str]:
+    """Return those of the services that the present revision has neither removed nor stopped."""
+    services = view.declaration.services
+    specs = {name: services[name].parse() for name in names if name in services}
+    return [name for name, spec in specs.items() if spec.should_run and not spec.is_job]
+
+
 class Watcher:
     """The lead's observations. `hosts` has each part's host, and `names` what must serve again."""
 

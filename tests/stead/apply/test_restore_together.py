@@ -37,17 +37,21 @@ def test_no_client_runs_with_a_mixture(shop, with_release):
 
 
 @RELEASES
-def test_everything_returns_if_the_application_fails(shop, with_release):
-    shop.rejects_restored_data = True
+@pytest.mark.parametrize("rejecter", ["web", "worker"])
+def test_everything_returns_if_the_application_fails(shop, with_release, rejecter):
+    """The release of `worker` is the same in both revisions, so it has no rollout."""
+    shop.rejecter = rejecter
 
     result = shop.restore(with_release=with_release)
 
     assert result.returncode == ServiceError.exit_code, result.stderr
     assert shop.read_state() == shop.as_before
+    shop.fleet.wait(60)
+    assert shop.read_state() == shop.as_before
 
 
 def test_force_keeps_data_with_which_the_application_fails(shop):
-    shop.rejects_restored_data = True
+    shop.rejecter = "web"
 
     assert shop.restore("--force").returncode == ServiceError.exit_code
 

@@ -48,6 +48,8 @@ LOST_LEAD = {"is_lead_reachable": False, "is_lead_active": False}
         (RESTORED, RETURNED, {}, RETURN),
         (RESTORED, RETURNED, {"has_switched": False}, WAIT),
         (RESTORED, RESTORED, {"change": ENDED}, WAIT),
+        (RESTORED, RESTORED, {"change": ENDED, **LOST_LEAD}, WAIT),
+        (RESTORED, RESTORED, {"change": ENDED, "elapsed_s": 86400, **LOST_LEAD}, FINISH),
         (RESTORED, RESTORED, {"change": UNDONE}, WAIT),
         (RESTORED, RESTORED, {"change": UNDONE, **LOST_LEAD}, RETURN),
         (RESTORED, RESTORED, {"change": UNDONE, "is_taken_over": True, **LOST_LEAD}, FINISH),

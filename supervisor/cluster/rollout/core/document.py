@@ -318,10 +318,8 @@ class Rollout:
             "policy": self.policy.to_wire(),
             "mode": str(self.mode),
         }
-        if self.urgent:
-            encoded["urgent"] = True
-        if self.is_overlapping:
-            encoded["overlapping"] = True
+        flags = {"urgent": self.urgent, "overlapping": self.is_overlapping}
+        encoded |= {key: True for key, is_set in flags.items() if is_set}
         encoded |= {
             "skipped": _encode_outcomes(self.skipped),
             "quarantine": quarantine_rows,

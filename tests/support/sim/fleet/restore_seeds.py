@@ -1,6 +1,7 @@
 """Restore two services, and perhaps their release, with one fault at a random moment.
 
-`web` has uploads and binds `db`, and `worker` binds both. The rules are:
+`web` has uploads and binds `db`, and `worker` binds both. Only the release of `web` changes, and
+either client may fail with the restored data. The rules are:
 
 - In the end, everything is restored, or everything is as before.
 - If the application fails with the restored data and nothing else does, everything is as before.
@@ -55,7 +56,7 @@ class Shop:
         self.client, self.web, self.db = fleet.add_hosts(3)
         fleet.wait(5)
         create_token(fleet, environ)
-        self.rejects_restored_data = False
+        self.rejecter = ""  # The service whose release hook fails with the restored data.
         self.migrations = []  # The moments at which the later release has met the earlier data.
         self.path.parent.mkdir()
         run_git(self.path.parent, "init")
@@ -96,12 +97,18 @@ class Shop:
 
     def _note_start(self, process):
         has_earlier_data = list_data(self.db, "db") == EARLIER
-        if process.service == "db" and self.rejects_restored_data:
-            self.web.holder.clear_override("web", "release")
+        if process.service == "db" and self.rejecter:
+            host = self.web if self.rejecter == "web" else self.client
+            host.holder.clear_override(self.rejecter, "release")
             if has_earlier_data:
-                self.web.stub_hook("web", "release", fails(1, "no such table"))
+                host.stub_hook(self.rejecter, "release", fails(1, "no such table"))
         if has_earlier_data and process.config.get("release") == self.releases[1]:
             self.migrations.append(self.fleet.now)
+
+    def repair(self):
+        self.rejecter = ""
+        self.web.holder.clear_override("web", "release")
+        self.client.holder.clear_override("worker", "release")
 
     def restore(self, *options, with_release=False):
         """Run the command on the database's host, and return its result."""
@@ -139,9 +146,11 @@ class RestoreScenario:
     def __init__(self, shop, rng):
         self.shop, self.fleet, self.rng = shop, shop.fleet, rng
         self.with_release = rng.random() < 0.5
-        shop.rejects_restored_data = rng.random() < 0.3
+        rejects_data = rng.random() < 0.3
         self.fault = rng.choice(FAULTS)
         self.victim = rng.choice((shop.db, shop.web, shop.client))
+        if rejects_data:
+            shop.rejecter = rng.choice(("web", "worker"))
         self._requests = []
 
     def run(self):
@@ -151,7 +160,7 @@ class RestoreScenario:
         fleet.note(
             "scenario",
             f"{self.fault} on {self.victim} after {fault_s:.1f} s; release: {self.with_release}; "
-            f"rejects: {shop.rejects_restored_data}",
+            f"rejects: {shop.rejecter or None}",
         )
         fleet.world.after(fault_s, self._cause_fault)
         run_request = shop.db._run
@@ -197,8 +206,7 @@ class RestoreScenario:
         role = next(name for name in ("db", "web", "client") if getattr(shop, name) is self.victim)
         setattr(shop, role, fleet.add_host())
         fleet.wait(10)
-        shop.rejects_restored_data = False
-        shop.web.holder.clear_override("web", "release")
+        shop.repair()
         survivor = shop.web if role == "db" else shop.db
         is_restored = list_data(survivor, "web" if role == "db" else "db") == EARLIER
         # The operator commits the release that belongs to the outcome.
@@ -208,13 +216,12 @@ class RestoreScenario:
         shop, fleet = self.shop, self.fleet
         outcomes = [shop.as_before, shop.restored(with_release=self.with_release)]
         is_undisturbed = self.fault in ("none", "kill command")
-        if shop.rejects_restored_data and is_undisturbed:
+        if shop.rejecter and is_undisturbed:
             outcomes.pop()
         fleet.wait(60 if is_undisturbed else SETTLE_S / 2)
-        if shop.rejects_restored_data and not is_undisturbed:
+        if shop.rejecter and not is_undisturbed:
             # A lead that has failed returns nothing, so the operator repairs the application.
-            shop.rejects_restored_data = False
-            shop.web.holder.clear_override("web", "release")
+            shop.repair()
         fleet.wait_for(lambda: shop.read_state() in outcomes, SETTLE_S)
         assert shop.read_state() in outcomes, shop.read_state()
         state = shop.read_state()
