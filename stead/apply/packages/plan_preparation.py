@@ -8,11 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from msgspec.structs import replace
+
+from stead.apply.packages import converted_servers
 from stead.apply.packages.building import BuildJob
 from stead.files.fleet_file import FleetFile
+from stead.files.plan_source import parse_plan
 from stead.hosts.operations import ListIncludedPackages
 from stead.hosts.plan_files import find_conda_lock
-from stead.hosts.replies import PackageUpdate
+from stead.hosts.replies import IncludedPackage, PackageUpdate
+from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, UnavailableError
@@ -30,24 +35,39 @@ def refresh_runtimes(
     fleet: FleetFile, state: RingState, create_job: JobFactory, *, sandbox: bool, is_dry_run: bool
 ) -> Iterator[str]:
     """Update the outdated runtimes and conda.lock, and yield the services that need a new build."""
+    refuse_missing_lines(fleet.source, _find_plan_lines(fleet, state, create_job, sandbox=sandbox))
     for name, release in state.fleet.declaration.list_built_releases().items():
         plan = fleet.plans.get(name)
         if plan is None or (plan.is_shipped and not plan.is_included):
             continue  # A shipped plan with a lock file is updated together with Stead.
         should_rebuild = not (is_dry_run or plan.is_shipped)
         job = create_job(name)
-        updates = _check_release(job, release, sandbox=sandbox, should_rebuild=should_rebuild)
-        for update in updates:
-            if update.error:
-                raise UnavailableError(update.ident, f"cannot be refreshed: {update.error}")
-            say(f"{update.ident} is outdated: {update.reason}")
-        if updates:
+        packages = _list_packages(job, release)
+        if _check_packages(job, packages, sandbox=sandbox, should_rebuild=should_rebuild):
             yield name
 
 
-def _check_release(
-    job: BuildJob, release: str, *, sandbox: bool, should_rebuild: bool
-) -> list[PackageUpdate]:
+def _find_plan_lines(
+    fleet: FleetFile, state: RingState, create_job: JobFactory, *, sandbox: bool
+) -> Iterator[MissingLine]:
+    """Yield the `plan` that each outdated server of a former project needs for a new build."""
+    for name, release in converted_servers.list_servers(fleet, state):
+        plans = fleet.plans | {name: parse_plan(release.name, fleet.directory, fleet.source)}
+        job = replace(create_job(name), fleet=replace(fleet, plans=plans))
+        packages = _list_packages(job, str(release))
+        if not _check_packages(job, packages, sandbox=sandbox, should_rebuild=False):
+            continue
+        if plan := converted_servers.choose_plan(packages[0]):
+            yield MissingLine(
+                table=fleet.name_table(f"service.{name}"),
+                line=f'plan = "{plan}"',
+                reason=f"{name} is outdated, and needs a plan in place of its ident",
+            )
+        else:
+            say(f"{name} stays outdated, because your Stead has only a plan for an older version")
+
+
+def _list_packages(job: BuildJob, release: str) -> list[IncludedPackage]:
     if (copy := job.machines.find_copy(release, list(job.hosts))) is None:
         raise NotFoundError(
             f"release {release}",
@@ -56,6 +76,16 @@ def _check_release(
         )
     plan = job.fleet.plans[job.service]
     with_conda = not plan.is_shipped and find_conda_lock(plan.directory) is not None
-    included = copy.agent.call(ListIncludedPackages([release], with_conda))
+    return copy.agent.call(ListIncludedPackages([release], with_conda))
+
+
+def _check_packages(
+    job: BuildJob, packages: list[IncludedPackage], *, sandbox: bool, should_rebuild: bool
+) -> list[PackageUpdate]:
     builder = job.open_builder((), (), sandbox=sandbox)
-    return builder.check_packages(included, should_rebuild=should_rebuild)
+    updates = builder.check_packages(packages, should_rebuild=should_rebuild)
+    for update in updates:
+        if update.error:
+            raise UnavailableError(update.ident, f"cannot be refreshed: {update.error}")
+        say(f"{update.ident} is outdated: {update.reason}")
+    return updates
