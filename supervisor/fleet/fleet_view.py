@@ -48,9 +48,9 @@ from supervisor.fleet.core.service_ownership import Memory
 from supervisor.fleet.core.service_statuses import CONVERGED
 from supervisor.fleet.core.serving_check import Expectation, require_serving
 from supervisor.fleet.core.status_types import FleetHost, FleetRevision, FleetService
-from supervisor.fleet.data.restore_trial import read_trial
 from supervisor.fleet.group_states import NO_CONFIG, GroupStates
 from supervisor.fleet.permits import is_approval_usable
+from supervisor.fleet.restore_trial import read_trial
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigId
 from supervisor.model.lifecycle.events import ServiceState

@@ -7,24 +7,19 @@ file declares it.
 
 from __future__ import annotations
 
-from contextlib import suppress
-from functools import lru_cache
 from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import InputError, SteadError
-from steadlib.limits import KIB
+from steadlib.errors import SteadError
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.host import Host
 from supervisor.fleet.core.data_reports import FACT_PREFIX, DataReport, LocalData
-from supervisor.fleet.core.document import unpack
+from supervisor.fleet.data_facts import read_published_reports
 from supervisor.gossip.change_log import ChangeReader
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.gossip.records import checksummed_file
 
 FILE_NAME: Final = "service-data"
-UNPACKED_MAX: Final = 32 * KIB
 NOTHING: Final = LocalData()
 
 
@@ -63,20 +58,3 @@ class DataRecords:
             reports.pop(self._host.sys.member_id, None)
             self._reports[name] = dict(sorted(reports.items()))
         return self._reports[name]
-
-
-def read_published_reports(host: Host, name: str) -> dict[str, DataReport]:
-    """Return all reports about a service that the ring has, by member ID."""
-    reports = {}
-    for member in host.records.find_members_with_fact(FACT_PREFIX + name):
-        fact = host.records.get(fact_prefix(member) + FACT_PREFIX + name)
-        if fact is not None and fact.body is not None:
-            reports[member.hex()] = _parse_report(fact.body)
-    return reports
-
-
-@lru_cache(maxsize=256)  # The hosts that only know of a service publish the same bytes.
-def _parse_report(body: bytes) -> DataReport:
-    with suppress(InputError):
-        return unpack(body, DataReport, UNPACKED_MAX)
-    return DataReport()

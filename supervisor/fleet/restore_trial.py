@@ -5,7 +5,7 @@ from __future__ import annotations
 from supervisor.api.host import Host
 from supervisor.fleet.core.change import ChangeRestore, RestoreTrial
 from supervisor.fleet.core.restore_rules import has_returned
-from supervisor.fleet.data.records import read_published_reports
+from supervisor.fleet.data_facts import read_published_reports
 from supervisor.gossip.messages import MemberHealth
 
 
