@@ -348,7 +348,7 @@ def copy_sqlite(
     """
     status = files.path.stat()
     owner = Account(user="", group="", home="/", uid=status.st_uid, gid=status.st_gid)
-    files = files.with_reachable_scratch()
+    files = files.with_local_scratch()
     scratch = files.make_scratch("sqlite", owner)
     try:
         replaced = files.path.glob(f"{REPLACED_PREFIX}*")  # Only root can read these unused files.

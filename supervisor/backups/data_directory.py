@@ -10,19 +10,19 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from hart.image.owners import transfer_owner
 from hart.runtime.local_files import NON_DATA_ENTRIES, WORK_DIR_NAME
 from steadlib.errors import ConflictError
 from steadlib.files import fsync_dir, make_dirs, walk
 from steadlib.linux.account import Account
+from supervisor.backups import work_directory
 from supervisor.backups.shares.mounting import find_share_dir
 from supervisor.backups.shares.probe import DATA, SCRATCH
 from supervisor.client.local_root import ROOT
@@ -33,67 +33,69 @@ SCRATCH_ROOT: Final = ROOT.path / "scratch"
 class DataDirectory(Struct, frozen=True, kw_only=True):
     """A service's data directory.
 
-    Data is staged in `scratch`. Data that a restore has replaced is kept in `replaced_data_dir`.
-    If the data is on a share, both are in `share_dir`, which only root can enter.
+    Data is staged in `scratch`, and a restore keeps the data that it replaces. If the data is on a
+    share, both are in `share_dir`, which only root can enter. If it is on a separate disk, both are
+    inside it, and their paths are *pinned* (see work_directory.py).
     """
 
     name: str
     path: Path
-    scratch: Path
-    replaced_data_dir: Path
+    private_dir: Path
     share_dir: Path | None = None
+    is_on_separate_disk: bool = False
 
     @classmethod
     def locate(cls, private_dir: Path, name: str) -> DataDirectory:
         """Return the data directory of the service `name`.
 
-        Replaced data goes to `private_dir`. The working directories of shared data are beside it
-        on the share, and those of data on a separate disk are inside the data directory.
+        Replaced data goes to `private_dir` if that is on the same mount.
         """
         path = (ROOT.service(name) / "data").resolve()
         if (share_dir := find_share_dir(path)) is not None:
-            return cls(
-                name=name,
-                path=path,
-                scratch=share_dir / SCRATCH,
-                replaced_data_dir=share_dir,
-                share_dir=share_dir,
-            )
-        if can_rename(SCRATCH_ROOT, path) and can_rename(private_dir, path):
-            return cls(
-                name=name,
-                path=path,
-                scratch=SCRATCH_ROOT / name,
-                replaced_data_dir=private_dir,
-            )
-        require_own(path / WORK_DIR_NAME)
-        return cls(
-            name=name,
-            path=path,
-            scratch=path / WORK_DIR_NAME / "scratch",
-            replaced_data_dir=path / WORK_DIR_NAME,
-        )
+            return cls(name=name, path=path, private_dir=private_dir, share_dir=share_dir)
+        is_separate = not (can_rename(SCRATCH_ROOT, path) and can_rename(private_dir, path))
+        if is_separate:
+            work_directory.require_own(path / WORK_DIR_NAME)
+        return cls(name=name, path=path, private_dir=private_dir, is_on_separate_disk=is_separate)
+
+    @property
+    def scratch(self) -> Path:
+        """The parent of what `make_scratch` has created so far."""
+        if self.is_on_separate_disk:
+            return work_directory.pin(self.path, self.path / WORK_DIR_NAME / SCRATCH)
+        return SCRATCH_ROOT / self.name if self.share_dir is None else self.share_dir / SCRATCH
 
     @property
     def exchange_path(self) -> Path:
         """The data's path on the mount of the working directories, as a rename requires."""
         return self.path if self.share_dir is None else self.share_dir / DATA
 
-    def with_reachable_scratch(self) -> DataDirectory:
-        """Return this directory with a `scratch` that the service's user can enter."""
-        return self if self.share_dir is None else replace(self, scratch=SCRATCH_ROOT / self.name)
+    def make_replaced_data_dir(self) -> Path:
+        """Return the directory in which replaced data is kept."""
+        if self.is_on_separate_disk:
+            return work_directory.create(self.path)
+        return self.share_dir or self.private_dir
+
+    def with_local_scratch(self) -> DataDirectory:
+        """Return this directory with a `scratch` in Stead's root, for files that are not staged.
+
+        The service's user can reach it by its path.
+        """
+        return DataDirectory(name=self.name, path=self.path, private_dir=self.private_dir)
 
     def make_scratch(self, purpose: str, owner: Account | None = None) -> Path:
         """Create an empty directory that is accessible only to `owner` (root by default)."""
-        scratch_root = self.scratch.parent
-        # Create the parents of the scratch root first, with a mode that the service can read.
-        is_inside_data = scratch_root.name == WORK_DIR_NAME
-        make_dirs(self.path.parent if is_inside_data else scratch_root.parent, mode=0o755)
-        make_dirs(scratch_root, mode=0o711)
-        require_own(scratch_root)
-        make_dirs(self.scratch, mode=0o711)
-        self.remove_scratch(purpose)
-        directory = self.scratch / purpose
+        if self.is_on_separate_disk:
+            scratch = work_directory.create(self.path) / SCRATCH
+        else:
+            scratch = self.scratch
+            # Create the parents of the scratch root first, with a mode that the service can read.
+            make_dirs(scratch.parent.parent, mode=0o755)
+            make_dirs(scratch.parent, mode=0o711)
+            work_directory.require_own(scratch.parent)
+        make_dirs(scratch, mode=0o711)
+        directory = scratch / purpose
+        shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(mode=0o700)
         if owner is not None and owner.owner:
             uid, gid = owner.owner
@@ -135,13 +137,6 @@ class DataDirectory(Struct, frozen=True, kw_only=True):
                         "is a mount point, so a restore cannot replace it",
                         next="unmount it during the restore",
                     )
-
-
-def require_own(path: Path) -> None:
-    """Raise ConflictError if a working directory exists, but another user has put it there."""
-    if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
-        cause = "was not created by Stead, but Stead needs this path"
-        raise ConflictError(str(path), cause, next="rename it")
 
 
 def can_rename(source: Path, target: Path) -> bool:
@@ -190,6 +185,15 @@ class Exchange:
     data: Path
     staged: Path
     former: Path
+
+    @classmethod
+    def from_stored(cls, paths: Mapping[str, str]) -> Exchange:
+        data = Path(paths["data"])
+        return cls(**{role: work_directory.pin(data, Path(path)) for role, path in paths.items()})
+
+    def to_stored(self) -> dict[str, str]:
+        """Return the paths with which another process can revert the swap."""
+        return {role: str(work_directory.unpin(path)) for role, path in asdict(self).items()}
 
     @property
     def _marker(self) -> Path:

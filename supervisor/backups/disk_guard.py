@@ -8,6 +8,7 @@ from typing import Final
 
 from steadlib.errors import StorageError
 from steadlib.limits import GIB, MIB
+from supervisor.backups import work_directory
 
 RESERVE_MAX: Final = 2 * GIB
 
@@ -42,7 +43,7 @@ class DiskGuard:
                     "for the running services"
                 )
                 raise StorageError(
-                    f"the disk containing {directory}",
+                    f"the disk containing {work_directory.unpin(directory)}",
                     cause,
                     next="free some space or enlarge the disk",
                 )

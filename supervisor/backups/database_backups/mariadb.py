@@ -151,7 +151,8 @@ def _create_empty_server(runner: ProgramRunner) -> list[str]:
     path_options = [
         "--no-defaults",
         f"--basedir={package}",
-        f"--datadir={runner.directory / DATA_SUBDIRECTORY}",
+        # The server's user cannot follow a pinned path (see work_directory.py).
+        f"--datadir={runner.directory.resolve() / DATA_SUBDIRECTORY}",
     ]
     user = runner.account.user
     # These options must match those in the package's init hook.

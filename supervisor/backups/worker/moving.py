@@ -113,7 +113,8 @@ def fetch_copy(task: FetchCopy) -> None:
         scratch, move_id = directory.scratch / RESTORE_PURPOSE, _identify_move(task.key)
         is_first = read_optional(scratch / "move-id", limit=KIB) != move_id
         if is_first:
-            (directory.make_scratch(RESTORE_PURPOSE) / "move-id").write_bytes(move_id)
+            scratch = directory.make_scratch(RESTORE_PURPOSE)
+            (scratch / "move-id").write_bytes(move_id)
         staged = scratch / "data"
         # To update a file, restic checks each block that it keeps and each one that it fetches.
         # Reading the file once more would only prolong the pause.

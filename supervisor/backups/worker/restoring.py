@@ -25,7 +25,7 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
 from steadlib.listing import summarize_names
-from supervisor.backups import databases, kept_packages, log_catalog, restore_choice
+from supervisor.backups import databases, kept_packages, log_catalog, restore_choice, work_directory
 from supervisor.backups.backup_manifest import APPLICATION, StagedBackup
 from supervisor.backups.data_directory import Exchange
 from supervisor.backups.data_set import DataSet
@@ -339,8 +339,9 @@ def switch(task: Switch) -> str:
     directory = data.locate(task.service)
     with data.lock():
         directory.check_replaceable()
+        kept_dir = directory.make_replaced_data_dir()
         if task.undone_generation:
-            staged = directory.replaced_data_dir / f"replaced-{task.undone_generation}"
+            staged = kept_dir / f"replaced-{task.undone_generation}"
             make_dirs(staged, mode=0o700)  # Nothing was kept if the directory was empty.
             name = f"undone-{task.undone_generation}"
         elif task.has_staged_data:
@@ -350,7 +351,7 @@ def switch(task: Switch) -> str:
             staged = directory.make_scratch(EMPTY_PURPOSE) / "data"
             staged.mkdir()
             name = f"outdated-{format_generation(clock.wall())}"
-        former = directory.replaced_data_dir / name
+        former = kept_dir / name
         exchange = Exchange(data=directory.exchange_path, staged=staged, former=former)
         exchange.revert()
         if (staged / DATA_SUBDIRECTORY).exists():
@@ -359,7 +360,7 @@ def switch(task: Switch) -> str:
         if task.undone_generation:
             staged.rmdir()
     if any(former.iterdir()):
-        return str(former)
+        return str(work_directory.unpin(former))
     former.rmdir()
     return ""
 

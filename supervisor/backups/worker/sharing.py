@@ -30,6 +30,7 @@ from steadlib.files import make_dirs, walk, write_atomic
 from steadlib.linux.account import Account
 from steadlib.linux.file_systems import sync_file_system
 from steadlib.listing import summarize_names
+from supervisor.backups import work_directory
 from supervisor.backups.data_directory import can_rename, chown_tree, move_entries
 from supervisor.backups.database_backups import sqlite
 from supervisor.backups.disk_guard import DiskGuard
@@ -128,11 +129,11 @@ def _empty_data_dir(task: UseShare) -> None:
     os.chown(data_dir, os.geteuid(), os.getegid())
     data_dir.chmod(0o770)
     if not is_data_dir_empty(data_dir):
-        kept_dir = open_data_set(task).locate(task.service).replaced_data_dir
+        kept_dir = open_data_set(task).locate(task.service).make_replaced_data_dir()
         former = kept_dir / f"unshared-{format_generation(clock.wall())}"
         make_dirs(former, mode=0o700)
         move_entries(data_dir, former)
-        say(f"its former files on this host are in {former}")
+        say(f"its former files on this host are in {work_directory.unpin(former)}")
 
 
 def _copy(task: UseShare, target: Path, *, is_stopped: bool) -> None:

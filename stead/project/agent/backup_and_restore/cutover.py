@@ -17,7 +17,6 @@ import json
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from operator import itemgetter
 from pathlib import Path
 from typing import Final
@@ -47,6 +46,7 @@ from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
 from steadlib.polling import poll_until
+from supervisor.backups import work_directory
 from supervisor.backups.data_directory import Exchange
 from supervisor.backups.databases import is_loaded
 from supervisor.base import clock
@@ -170,22 +170,21 @@ def exchange_data(request: operations.ExchangeData) -> list[str]:
         Exchange(
             data=directory.path,
             staged=area.get_staged_path(directory),
-            former=directory.replaced_data_dir / archive_name / directory.name,
+            former=directory.make_replaced_data_dir() / archive_name / directory.name,
         )
         for directory in area.directories
         if area.get_staged_path(directory).exists()
     ]
     # Record the swaps before applying them, so that a rollback can undo a partial swap.
-    paths = [{role: str(path) for role, path in asdict(exchange).items()} for exchange in exchanges]
+    paths = [exchange.to_stored() for exchange in exchanges]
     journal = write_journal(request.service, replace(journal, exchanges=paths))
     for exchange in exchanges:
         exchange.apply()
     for directory in area.directories:  # The backup may be from before the service's first file.
         DataMark(ROOT.path, request.service, directory.name).remove()
     write_journal(request.service, replace(journal, is_exchanged=True))
-    return sorted(
-        {str(exchange.former.parent) for exchange in exchanges if any(exchange.former.iterdir())}
-    )
+    archives = {exchange.former.parent for exchange in exchanges if any(exchange.former.iterdir())}
+    return sorted(str(work_directory.unpin(archive)) for archive in archives)
 
 
 def settle_cutover(request: operations.SettleCutover, channel: Channel) -> Outcome:
@@ -397,10 +396,12 @@ def roll_back(service: str, journal: Journal, report: Callable[[str], None]) -> 
 def _revert_exchanges(journal: Journal, report: Callable[[str], None]) -> None:
     """Swap the previous data back in, keeping the restored data if the application ran with it."""
     for paths in journal.exchanges:
-        exchange = Exchange(**{role: Path(path) for role, path in paths.items()})
+        exchange = Exchange.from_stored(paths)
         exchange.revert()
         if journal.was_started:
-            saved_path = exchange.preserve_reverted_data() / exchange.former.name
+            saved_path = (
+                work_directory.unpin(exchange.preserve_reverted_data()) / exchange.former.name
+            )
             report(
                 f"warning: the restored data may have received writes, and is kept in {saved_path}"
             )

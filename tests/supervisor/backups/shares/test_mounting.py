@@ -29,7 +29,7 @@ staged.mkdir()
 (staged / "restored").touch()
 restoring.switch(task)
 assert (data_dir / "restored").exists()
-assert not directory.with_reachable_scratch().scratch.is_relative_to(share)
+assert not directory.with_local_scratch().scratch.is_relative_to(share)
 """
 
 
