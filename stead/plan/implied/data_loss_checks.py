@@ -10,6 +10,7 @@ three cases:
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from hart.runtime.local_files import SQLITE_FILE, describe_split
@@ -19,6 +20,7 @@ from stead.plan.implied.inputs import Inputs
 from stead.plan.placement import place_services
 from stead.plan.shared_data import choose_share, find_declared_share
 from steadlib.listing import summarize_names
+from supervisor.certificates.core.documents import list_restricted_domains
 from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology
 
@@ -90,6 +92,14 @@ def _check_sharing(inputs: Inputs, name: str) -> MissingLine | None:
     if spec.topology is Topology.LEADER:
         reason = f"{name} has a leader, whose members keep their own data"
         return _refuse(reason, f"remove shared-data or topology from [service.{name}]")
+    group = str(spec.service_group)
+    if domains := list_restricted_domains(inputs.state.get_group(group).secrets):
+        reason = (
+            f"only some hosts may read the key of {summarize_names(domains)}, "
+            f"but {name} would keep it on the share"
+        )
+        command = shlex.join(["stead", "certificate", "hosts", group, *domains, "--all"])
+        return _refuse(reason, f"remove shared-data, or run {command}")
     if not fleet.name:
         reason = f"the files of {name} need a directory on the share that no other fleet uses"
         return MissingLine(table="fleet", line='name = "NAME"', reason=reason)

@@ -352,6 +352,12 @@ def secret_name(name: str) -> str:
     return f"{CERTIFICATE_PREFIX}{encode_file_name(name)}"
 
 
+def list_restricted_domains(secret_names: Iterable[str]) -> list[str]:
+    """Return the domains for which a group's secrets include a restriction."""
+    restrictions = (name for name in secret_names if name.startswith(RESTRICTION_PREFIX))
+    return sorted(decode_file_name(name.removeprefix(RESTRICTION_PREFIX)) for name in restrictions)
+
+
 def name_staged_secret(version: int, part: int = 0) -> str:
     """Return the name of a part of a staged CA (see staging.py).
 

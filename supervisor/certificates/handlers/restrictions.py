@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
-from steadlib.errors import DeniedError
+from steadlib.errors import ConflictError, DeniedError
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.deploy_view import resolve_config_group
@@ -40,6 +40,12 @@ async def change_hosts(
     if request.hosts is not None:
         if request.is_remote and not host.records.is_locked:
             raise config_secret.build_remote_readers_error(host, group)
+        if request.hosts and host.data_guard.uses_share(group):
+            raise ConflictError(
+                group,
+                "has shared-data, so its keys are on a share that other hosts can read",
+                next="serve the domain through the reverse proxy, or remove shared-data first",
+            )
         author = format_author(host, request)
         for name in names:
             if request.hosts:

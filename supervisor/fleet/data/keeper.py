@@ -123,6 +123,10 @@ class DataKeeper(HostPart, DataGuard):
     def is_shared(self, name: str) -> bool:
         return self._records.get(name).has_joined
 
+    def uses_share(self, group: str) -> bool:
+        view = self.read_view(group.partition(".")[0])
+        return view.group == group and bool(view.share.mount_point)
+
     def is_share_usable(self, name: str) -> bool:
         return name in self._services and self._services[name].shared.is_usable(
             self.read_view(name)

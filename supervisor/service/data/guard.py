@@ -47,6 +47,10 @@ class DataGuard:
         """Return whether a service's data directory is on a share, so that any access may hang."""
         return False
 
+    def uses_share(self, group: str) -> bool:
+        """Return whether a group's files are on a share or will move there, on whichever host."""
+        return False
+
     def is_share_usable(self, name: str) -> bool:
         """Return whether a shared data directory has the service's files, and may be written."""
         return False

@@ -1,6 +1,7 @@
 """A service with `shared-data` has the same files on all hosts, or a host stays out of service."""
 
 import os
+import shlex
 import tomllib
 import traceback
 from contextlib import contextmanager
@@ -300,6 +301,30 @@ def test_a_certificate_reaches_a_share_from_a_thread(authority, fleet, monkeypat
         fleet.wait(10)
     # The simulator mounts nothing on the data directory.
     assert (host.root.service("db") / "data/certificates/www.shop.test/privkey.pem").exists()
+
+
+@pytest.mark.long
+@slow
+def test_a_key_on_a_share_cannot_be_restricted_to_some_hosts(fleet):
+    command = ("certificate", "hosts", "db.default", "www.shop.test")
+    apply(fleet, render(hosts=[1, 2]), "--yes")
+    documents = fleet_files.list_documents(fleet.hosts[0])
+    for host in fleet.hosts:  # The third does not run the service.
+        assert host.stead(*command, "--for=h1").returncode == ConflictError.exit_code
+    assert fleet_files.list_documents(fleet.hosts[0]) == documents
+    succeed(fleet.hosts[0], *command, "--all")
+
+
+@pytest.mark.long
+@slow
+def test_a_restricted_key_does_not_move_to_a_share(fleet):
+    host, command = fleet.hosts[0], ("certificate", "hosts", "db.default", "*.shop.test")
+    apply(fleet, render({}, hosts=[1]), "--yes")
+    succeed(host, *command, "--for=h1")
+    result = refuse(fleet, render(), ConflictError.exit_code, "--yes")
+    assert shlex.join((*command, "--all")) in " ".join((result.stdout + result.stderr).split())
+    succeed(host, *command, "--all")
+    apply(fleet, render(), "--yes")
 
 
 @pytest.mark.long
