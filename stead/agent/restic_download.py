@@ -1,7 +1,7 @@
 """Download restic for a host that Stead sets up without the host bundle.
 
 Those hosts are `localhost`, and the EC2 instances that install Stead from a wheel. After a
-failure, the former tries again in each apply, and the latter runs this module until it succeeds.
+failure, the apply to the former is refused, and the latter runs this module until it succeeds.
 """
 
 from __future__ import annotations
@@ -13,27 +13,40 @@ from typing import Final
 
 from hart.root import Root
 from steadlib.cli.console import say, warn
-from steadlib.errors import NotFoundError, SteadError, with_next
+from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
 from supervisor.backups.restic_program import OLDEST_RESTIC, find_restic, get_restic_link
 
 RETRY_DELAY_S: Final = 60
 
 
-def provide_restic(root: Root) -> bool:
-    """Download conda-forge's restic unless the host has one, and return whether it then has.
-
-    A failure stops nothing, because services without data need no restic. For any other service,
-    `stead apply` and the fleet's status fail until its backups succeed.
-    """
+def require_restic(root: Root) -> None:
+    """Download conda-forge's restic unless the host has one, or raise UnavailableError."""
     with suppress(NotFoundError):
         find_restic(root, oldest=OLDEST_RESTIC)
-        return True
+        return
     say("downloading restic, which backs up the services' data")
     try:
         download_restic(root)
     except (SteadError, OSError) as error:
-        warn(f"backups will fail until restic can be downloaded: {with_next(error)}")
+        version = ".".join(map(str, OLDEST_RESTIC))
+        raise UnavailableError(
+            "restic",
+            f"is needed for backups, but cannot be downloaded: {error}",
+            next=f"install restic {version} or later in a directory of PATH, or set "
+            "CONDA_CHANNEL_ALIAS to a mirror of conda-forge",
+        ) from None
+
+
+def provide_restic(root: Root) -> bool:
+    """Return whether a booting instance has restic. It does not know its services yet.
+
+    For a service with data, `stead apply` and the fleet's status fail until its backups succeed.
+    """
+    try:
+        require_restic(root)
+    except UnavailableError as error:
+        warn(f"backups will fail until a later attempt succeeds: {error}")
         return False
     return True
 

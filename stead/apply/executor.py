@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import assert_never
 
 from stead.apply.confirmation import confirm
-from stead.apply.final_checks import check_requirements, check_visits
+from stead.apply.final_checks import await_operators, check_requirements, check_visits
 from stead.apply.group_validation import stage_configs
 from stead.apply.options import ApplyOptions
 from stead.apply.progress_log import ProgressLog
@@ -104,9 +104,8 @@ class Executor:
                 if not self._options.yes:
                     confirm(lines, can_prompt=self._options.can_prompt)
 
-        status = replace_operators(self._ring.send, step.operators, review)
-        if status.unconfirmed:
-            warn(f"{', '.join(status.unconfirmed)} did not confirm the operators yet")
+        # The next plan has `AwaitOperators` if a host has not confirmed the list.
+        replace_operators(self._ring.send, step.operators, review)
 
     def _change_secrets(self, step: SecretStep) -> None:
         if self._secrets is None:  # The runner keeps the new values from one step to the next.
@@ -172,6 +171,8 @@ class Executor:
             stage_configs(self._ring.on(step.restore.lead.host), step.new_configs)
             run_restore(self._ring, step.restore, request)
             self.revision = self._ring.on(step.restore.lead.host).send(GetFleet()).revision
+        if step.declaration.services and self._target.logins is not None:
+            self._target.logins.record_hosts()
         if self.revision != step.expected_revision:
             say(f"published revision {self.revision}")
 
@@ -190,6 +191,8 @@ class Executor:
             case plan_steps.VisitFromOutside():
                 assert self.status is not None
                 check_visits(self._ring, self.status, self.revision)
+            case plan_steps.AwaitOperators():
+                await_operators(self._ring)
             case _:
                 assert_never(step)
 

@@ -23,6 +23,9 @@ class HostLogins(Protocol):
     def list_unlinked_hosts(self, state: RingState) -> list[str]:
         """Return the members that use the private network, but have no working link."""
 
+    def record_hosts(self) -> None:
+        """Note on this machine that the file's hosts have been given services."""
+
     def run(self, step: LoginStep) -> None: ...
 
 

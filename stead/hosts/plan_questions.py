@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,6 +21,7 @@ from builder.plan.questions import (
 )
 from hart.image.build_values import read_values
 from hart.toml import loads
+from stead.environments import format_project_command
 from stead.hosts.plan_files import flatten
 from stead.hosts.ssh import is_interactive
 from steadlib.cli.console import say, warn
@@ -26,6 +29,9 @@ from steadlib.cli.questions import confirm
 from steadlib.errors import ConflictError
 from steadlib.files import read_text, translate_os_errors, write_atomic
 from steadlib.limits import PLAN_MAX
+
+# The commands in stored advice that reach hosts. `stead plan` only changes the project's files.
+PROJECT_COMMAND: Final = re.compile(r"\bstead (?!plan\b)((?:database )?[a-z]+)\b")
 
 
 def require_answers(
@@ -50,7 +56,8 @@ def require_answers(
     if needs_inputs and _has_build_inputs(path.parent):
         names.add(BUILD_INPUTS)
     stored = _drop_resolved(stored, names)
-    stored = _accept(stored, stored if "all" in accepted else accepted, environment)
+    adapt_advice = partial(_adapt_advice, environment=environment, set_command=set_command)
+    stored = _accept(stored, stored if "all" in accepted else accepted, environment, adapt_advice)
     _save(path, stored)
     questions = _select_open(stored, environment, provided_keys)
     if any(question.needs for question in questions.values()):
@@ -60,10 +67,10 @@ def require_answers(
     say("the plan omits parts of the application:")
     for name, question in questions.items():
         say(f"  {name}: {question.problem}")
-        for line in _adapt_advice(question.advice, set_command, name).split("\n"):
+        for line in adapt_advice(name, question).split("\n"):
             say(f"      {line}")
     if is_interactive() and confirm("deploy without them?"):
-        _save(path, _accept(stored, questions, environment))
+        _save(path, _accept(stored, questions, environment, adapt_advice))
         return
     raise ConflictError(
         "the plan",
@@ -74,9 +81,15 @@ def require_answers(
     )
 
 
-def _adapt_advice(advice: str, set_command: str, name: str) -> str:
-    """Replace the advice's `stead set`. A fleet has no command that imports a file."""
-    if "stead set --from" in advice and not set_command.startswith("stead"):
+def _adapt_advice(name: str, question: Question, *, environment: str, set_command: str) -> str:
+    """Return the stored advice for one environment.
+
+    A fleet has no `stead set`, and its console adds the environment to the other commands.
+    """
+    advice = question.advice
+    if set_command.startswith("stead"):
+        return PROJECT_COMMAND.sub(lambda hit: format_project_command(hit[1], environment), advice)
+    if "stead set --from" in advice:
         return f"{set_command} the production values that you need\nthen use --accept {name}"
     return advice.replace("stead set", set_command)
 
@@ -119,7 +132,10 @@ def record_answers(project_dir: Path, environment: str, keys: Collection[str]) -
 
 
 def _accept(
-    questions: Mapping[str, Question], accepted: Collection[str], environment: str
+    questions: Mapping[str, Question],
+    accepted: Collection[str],
+    environment: str,
+    adapt_advice: Callable[[str, Question], str],
 ) -> dict[str, Question]:
     kept = {}
     for name, question in questions.items():
@@ -128,7 +144,7 @@ def _accept(
         elif question.per_environment:
             kept[name] = replace(question, remaining=question.remaining | {environment: []})
         elif name.startswith("initdb."):  # This step can only follow the deployment.
-            warn(f"{question.problem}; {question.advice}")
+            warn(f"{question.problem}; {adapt_advice(name, question)}")
     return kept
 
 

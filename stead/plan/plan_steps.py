@@ -234,6 +234,13 @@ class VisitFromOutside(Struct, frozen=True, kw_only=True):
     """Require that this machine reaches the fleet's domains and published ports."""
 
 
+class AwaitOperators(Struct, frozen=True, kw_only=True):
+    """Require that the hosts have the ring's operators.
+
+    This comes last, so that one host holds up neither a new secret nor the removal of another host.
+    """
+
+
 SecretStep = StoreSecrets | GrantSecretAccess | AwaitSecretReaders | RemoveSecretAccess
 CertificateStep = (
     DiscardCertificates | ShareCertificate | SetCertificateAuthority | StageCertificateAuthority
@@ -250,6 +257,11 @@ ShownStep = (
     | EndProjectBackups
 )
 CheckStep = (
-    AwaitHosts | RefuseRolledBackGroups | ReportFailedHosts | CheckRequirements | VisitFromOutside
+    AwaitHosts
+    | RefuseRolledBackGroups
+    | ReportFailedHosts
+    | CheckRequirements
+    | VisitFromOutside
+    | AwaitOperators
 )
 Step = ShownStep | CheckStep | DeleteOldBuilds | FinishCloudStack

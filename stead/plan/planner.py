@@ -46,6 +46,7 @@ from stead.plan.secrets.inputs import Inputs
 from stead.plan.secrets.password_overlap import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
 from stead.plan.starts_and_stops import plan_inherited_stops, plan_services
+from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
 from supervisor.fleet.core.apply_outcome import Kind, describe
@@ -138,7 +139,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         risks=tuple(replace(risk, is_removal=not inputs.is_rollback) for risk in risks),
         secrets=secrets,
         has_unchecked_groups=bool(unchecked),
-        drift=(*describe(findings), *secrets.drift, *electors.drift),
+        drift=(*describe(findings), *secrets.drift, *electors.drift, *_list_lock_drift(inputs)),
         unreported_drift=(*secrets.drift, *electors.drift),
         notes=(
             *suggest_members(new, state),
@@ -212,6 +213,15 @@ def _plan_ending(inputs: PlanInputs) -> Iterator[Step]:
         if inputs.has_cloud_stack:  # Its load balancer must be ready before the visits.
             yield plan_steps.FinishCloudStack()
         yield plan_steps.VisitFromOutside()
+    if _list_lock_drift(inputs):
+        yield plan_steps.AwaitOperators()
+
+
+def _list_lock_drift(inputs: PlanInputs) -> list[str]:
+    if inputs.lock is None or inputs.is_rollback:
+        return []
+    hosts = list_unconfirmed_hosts(inputs.lock, inputs.declaration, inputs.state)
+    return [f"{host.label} has not confirmed the operators" for host in hosts]
 
 
 def _plan_publication(

@@ -12,11 +12,13 @@ from pathlib import Path
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup_copies import (
     CopyOrigin,
     download_copy,
+    download_former_copy,
     find_copies,
     list_copied_services,
 )
@@ -34,7 +36,7 @@ from stead.files.fleet_file import LOCAL_RING
 from stead.plan import placement
 from stead.plan.ring_state import RingState
 from steadlib.cli import declare
-from steadlib.cli.console import say, show_outcome, show_rows, warn
+from steadlib.cli.console import say, show_outcome, show_rows
 from steadlib.cli.options import json_option, root_option
 from steadlib.errors import (
     NotFoundError,
@@ -42,7 +44,6 @@ from steadlib.errors import (
     UnavailableError,
     UsageError,
     joined,
-    with_next,
 )
 from steadlib.files import translate_os_errors
 from steadlib.messages import to_plain
@@ -60,6 +61,13 @@ from supervisor.model.backups.tasks import Catalog
 from supervisor.model.spec.spec import validate_service_name
 
 COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test_passed")
+
+
+class History(Struct, frozen=True, kw_only=True):
+    """The backups of a service's data that have been found, and why others may be missing."""
+
+    catalog: Catalog
+    errors: list[SteadError]
 
 
 def choose_services(state: RingState, names: Sequence[str]) -> list[str]:
@@ -163,8 +171,7 @@ def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
     "--copy-to",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Afterwards, download the backups of the present names and hosts, encrypted, to "
-    "DIR/NAME.fleet on this machine.",
+    help="Afterwards, download all backups, encrypted, to DIR/NAME.fleet on this machine.",
 )
 @click.option(
     "--from",
@@ -237,41 +244,63 @@ def backup(
 
 
 def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) -> None:
-    since = list_names(state, service)[0].since
-    origin = CopyOrigin(fleet=state.fleet.ring, service=service, since=since)
+    """Copy a service's backups, and then those under its former names and on former hosts."""
+    names = list_names(state, service)
+    origin = CopyOrigin(fleet=state.fleet.ring, service=service, since=names[0].since)
     target = directory / f"{origin.fleet}{PLACE_SUFFIX}" / service
     separate_hosts = get_status(state, service).separate_hosts
     if len(separate_hosts) < 2:
-        download_copy(ring, choose_host(state, service), origin, target)
-        return
-    for host in separate_hosts:
-        path = target.with_name(f"{service}@{state.members[host].target}")
+        paths = {choose_host(state, service): target}
+    else:
+        paths = {
+            host: target.with_name(f"{service}@{state.members[host].target}")
+            for host in separate_hosts
+        }
+    for host, path in paths.items():
         download_copy(ring, host, origin, path)
+    search = StoreFinder(ring, state, choose_host(state, service)).find(names, own_hosts=paths)
+    for store in search.stores:
+        is_copied = store.host in paths and store.source.service == service
+        if is_on_hosts(store.source.place) and not is_copied:
+            download_former_copy(store, origin.fleet, target.parent)
+    if search.errors:
+        raise joined(search.errors)
 
 
-def fetch_history(ring: Ring, state: RingState, service: str) -> Catalog:
+def fetch_history(ring: Ring, state: RingState, service: str) -> History:
     """Return the backups of a service's data, also under its former names and on former hosts."""
-    own, reader = {}, choose_reader(state)
-    if get_status(state, service).place:
-        own = fetch_catalogs(ring, state, service)
-        reader = choose_host(state, service)
+    own, reader, errors = {}, choose_reader(state), list[SteadError]()
+    status = get_status(state, service)
+    if service in state.fleet.declaration.services:
+        has_host = state.is_reachable(status.backup_host) or list_reachable_hosts(state, service)
+        if status.place and has_host:
+            own = fetch_catalogs(ring, state, service)
+            reader = choose_host(state, service)
+        is_backed_up = status.place or service in state.fleet.declaration.backups.services
+        if is_backed_up and (unreachable := list_unreachable_stores(state, service)):
+            cause = f"may be on {', '.join(unreachable)}, which cannot be reached"
+            advice = "start that host, or remove it with stead host remove HOST"
+            errors.append(UnavailableError(f"further backups of {service}", cause, next=advice))
     search = StoreFinder(ring, state, reader).find(list_names(state, service), own_hosts=own)
+    errors += search.errors
     if not (catalogs := [*own.values(), *(store.catalog for store in search.stores)]):
-        if search.errors:
-            raise joined(search.errors)
+        if errors:
+            raise joined(errors)
         choose_services(state, [service])  # This explains why the service has no backups.
-    for text in dict.fromkeys(map(with_next, search.errors)):
-        warn(f"some earlier backups of {service} may be missing: {text}")
-    return merge_catalogs(catalogs)
+    return History(catalog=merge_catalogs(catalogs), errors=errors)
 
 
 def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_json: bool) -> None:
+    """Show the backups that can be read, and then raise an error if the list may be incomplete."""
     catalogs, errors = {}, []
     for name in services:
         try:
-            catalogs[name] = fetch_history(ring, state, name)
+            history = fetch_history(ring, state, name)
         except SteadError as error:  # The other services' backups are still worth listing.
             errors.append(error)
+        else:
+            catalogs[name] = history.catalog
+            errors += history.errors
     if not catalogs:
         raise joined(errors)
     show_catalogs(catalogs, as_json=as_json)

@@ -1,7 +1,8 @@
 """Keep a fleet's backups in a directory on the operator's machine, and find them there again.
 
 A *copy* is the repository `DIR/NAME.fleet/SERVICE`, as at a backup location. If each host has its
-own backups of separate data, its name ends with `@HOST`. stead/hosts/backup_copy.py updates it.
+own backups of separate data, its name ends with `@HOST`. That of a former name or host ends with
+`.former-ID`. stead/hosts/backup_copy.py updates a copy.
 
 Backups without `backup-to` have a *host key*, which is stored on their host. The copy has only the
 fingerprint of its key, and the operator's key directory gets the host key.
@@ -19,7 +20,7 @@ from msgspec import Struct
 
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
-from stead.cli.fleet.backup_stores import limit_catalog
+from stead.cli.fleet.backup_stores import Store, limit_catalog, read_source
 from stead.files.backup_and_data_settings import PLACE_SUFFIX
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_copy import read_catalog, update_copy
@@ -34,10 +35,11 @@ from supervisor.fleet.core.declaration import FormerName
 from supervisor.fleet.data.messages import ListServiceBackups
 from supervisor.fleet.data.source_messages import DescribeRepository, ExportRepository, FilePiece
 from supervisor.model.backups.backup_state import HOST_PLACE
-from supervisor.model.backups.tasks import BackupRow, Catalog
+from supervisor.model.backups.tasks import BackupRow, BackupSource, Catalog
 
 ORIGIN_FILE: Final = "origin.json"
 ORIGIN_MAX: Final = 4 * KIB
+ID_LENGTH: Final = 8
 
 
 class CopyOrigin(Struct, frozen=True, kw_only=True):
@@ -45,6 +47,7 @@ class CopyOrigin(Struct, frozen=True, kw_only=True):
     service: str
     key_fingerprint: str = ""  # It is unknown for a directory that Stead has not copied.
     since: float = 0.0  # Any earlier backups are those of another service with that name.
+    until: float = 0.0  # If it is not 0, so are any later ones.
 
 
 class LocalCopy(Struct, frozen=True, kw_only=True):
@@ -99,20 +102,41 @@ def download(ring: Ring, host: str, request: Request[None], directory: Path) -> 
     ring.stream_from(host, request, store)
 
 
-def download_copy(ring: Ring, host: str, origin: CopyOrigin, target: Path) -> Path:
-    """Update the copy at `target` with a host's backups, and return where the files have gone."""
-    facts = ring.send_to(host, DescribeRepository(service=origin.service))
+def download_former_copy(store: Store, fleet: str, parent: Path) -> None:
+    """Copy the backups of a former name or host. They never replace a service's present copy."""
+    source = store.source
+    origin = CopyOrigin(fleet=fleet, service=source.service, since=source.since, until=source.until)
+    target = parent / f"{source.service}.former-{(store.repository_id or store.host)[:ID_LENGTH]}"
+    whole = msgspec.structs.replace(
+        source, since=0.0, until=0.0
+    )  # The catalog describes all files.
+    download_copy(store.ring, store.host, origin, target, whole)
+
+
+def download_copy(
+    ring: Ring, host: str, origin: CopyOrigin, target: Path, source: BackupSource | None = None
+) -> Path:
+    """Update the copy at `target` with a host's backups, and return where the files have gone.
+
+    Without a `source`, they are the service's own.
+    """
+    facts = ring.send_to(host, DescribeRepository(service=origin.service, source=source))
     if facts.state.place == HOST_PLACE:
         _keep_host_key(origin.fleet, facts.key)
     with translate_os_errors(target):
         make_dirs(target.parent, mode=0o700)
         with tempfile.TemporaryDirectory(prefix=".stead-", dir=target.parent) as name:
             repository = Path(name, origin.service)
-            download(ring, host, ExportRepository(service=origin.service), repository)
+            download(
+                ring, host, ExportRepository(service=origin.service, source=source), repository
+            )
             fingerprint = backup_keys.compute_fingerprint(facts.key)
             text = msgspec.json.encode(msgspec.structs.replace(origin, key_fingerprint=fingerprint))
             write_atomic(repository / ORIGIN_FILE, text)
-            catalog = ring.send_to(host, ListServiceBackups(service=origin.service))
+            if source is None:
+                catalog = ring.send_to(host, ListServiceBackups(service=origin.service))
+            else:
+                catalog = read_source(ring, host, source).catalog
             listing = [
                 msgspec.convert(row, ListedBackup, from_attributes=True) for row in catalog.backups
             ]
@@ -154,7 +178,12 @@ def find_copies(directory: Path, fleet: str, names: Iterable[FormerName]) -> lis
         _build_copy(path, _read_origin(path, CopyOrigin(fleet=fleet, service=name.name)), name)
         for name in names
         # A copy is set aside when another host, such as a new leader, begins its own backups.
-        for pattern in (name.name, f"{name.name}.until-*", f"{name.name}@*")
+        for pattern in (
+            name.name,
+            f"{name.name}.until-*",
+            f"{name.name}.former-*",
+            f"{name.name}@*",
+        )
         for path in sorted(parent.glob(pattern))
         if (path / "snapshots").is_dir()
     ]
@@ -173,7 +202,7 @@ def require_origin(copy: LocalCopy, fleet: str, names: Sequence[FormerName]) -> 
 
 def _build_copy(path: Path, origin: CopyOrigin, name: FormerName) -> LocalCopy:
     if name == FormerName(name.name):  # Only the copy knows when its service has taken the name.
-        name = FormerName(name.name, since=origin.since)
+        name = FormerName(name.name, since=origin.since, until=origin.until)
     return LocalCopy(path=path, origin=origin, name=name)
 
 

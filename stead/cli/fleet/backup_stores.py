@@ -13,11 +13,14 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from math import inf
 
+import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
+from stead.hosts.backup_access import read_bucket_credentials
+from stead.plan import placement
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.client import SshClient
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
@@ -27,7 +30,7 @@ from supervisor.fleet.core.declaration import DeclaredData, FormerName
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import HOST_PLACE
-from supervisor.model.backups.tasks import BackupSource, Catalog
+from supervisor.model.backups.tasks import Access, BackupSource, Catalog
 
 
 class Store(Struct, frozen=True, kw_only=True):
@@ -36,6 +39,7 @@ class Store(Struct, frozen=True, kw_only=True):
     source: BackupSource
     catalog: Catalog
     repository_id: str = ""  # Only a directory has one.
+    names: tuple[FormerName, ...] = ()  # Those in its last backup, if they were asked for.
 
 
 class Search(Struct, frozen=True, kw_only=True):
@@ -174,6 +178,7 @@ class StoreFinder:
             is_unread = bool(contents.repository_id) and contents.catalog == Catalog()
             if contents.needs_key or (is_unread and host == self._reader):
                 source = replace(source, key=self._derive_key(source.service))
+                source = self._add_access(source, host)
                 contents = read_source(self._ring, host, source)
         except SteadError as error:
             self._search.errors.append(error)
@@ -189,6 +194,13 @@ class StoreFinder:
             )
             self._search.stores.append(store)
 
+    def _add_access(self, source: BackupSource, host: str) -> BackupSource:
+        """Lend this machine's access to a host that runs no service with backups there."""
+        placed = placement.place_services(self._state.fleet.declaration, self._state)
+        if any(host in placed.get(name, ()) for name in self._backups.services):
+            return source
+        return replace(source, access=read_operator_access(source.place))
+
     def _derive_key(self, service: str) -> str:
         if not (key := find_fleet_key(self._ring, self._state)):
             fleet = self._state.fleet.ring
@@ -198,6 +210,14 @@ class StoreFinder:
                 next=backup_keys.advise_key(fleet),
             )
         return backup_keys.derive_service_key(key, service)
+
+
+def read_operator_access(place: str) -> str:
+    """Return this machine's access to a bucket, or ""."""
+    if is_on_hosts(place) or BackupPlace.parse(place).kind != "bucket":
+        return ""
+    credentials = read_bucket_credentials()
+    return msgspec.json.encode(Access(credentials=credentials)).decode() if credentials else ""
 
 
 def _build_source(name: FormerName, place: str) -> BackupSource:

@@ -13,13 +13,14 @@ makes an *extract* with only the chosen data and a new key, which passes through
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from math import inf
+from operator import attrgetter
 from pathlib import Path
 
 import click
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -44,15 +45,14 @@ from stead.cli.fleet.backup_stores import (
     find_fleet_key,
     is_on_hosts,
     list_names,
+    read_operator_access,
 )
 from stead.cli.fleet.restoring_host import RestoringHost
 from stead.files.backup_and_data_settings import format_location
 from stead.files.destination import read_fleet
 from stead.files.env_option import Selector
 from stead.files.fleet_file import LOCAL_RING, FleetFile
-from stead.hosts.backup_access import read_bucket_credentials
 from stead.plan.ring_state import RingState
-from steadlib.cli.console import warn
 from steadlib.errors import (
     ConflictError,
     DeniedError,
@@ -63,8 +63,8 @@ from steadlib.errors import (
 )
 from steadlib.files import translate_os_errors
 from supervisor.fleet.core.declaration import DeclaredData, FormerName
-from supervisor.model.backups.backup_location import BackupPlace
-from supervisor.model.backups.tasks import Access, BackupSource, Catalog, Stage
+from supervisor.model.backups.moments import describe_moment
+from supervisor.model.backups.tasks import BackupSource, Catalog, Stage
 from supervisor.model.spec.spec import validate_service_name
 
 
@@ -342,26 +342,66 @@ class _Sources:
         return None
 
     def _search_location(self, fleet: FleetFile, error: SteadError) -> Search:
-        """Read the location of an environment whose hosts cannot be reached."""
-        place, search = fleet.backups.place, Search()
+        """Read the location of an environment whose hosts cannot be reached.
+
+        Only a backup's ID, or the names that the last backup records, tell whose data it has.
+        """
+        place = fleet.backups.place
         keys = backup_keys.list_available_keys(fleet.name)
         if not place or not keys:
             advice = backup_keys.advise_key(fleet.name) if place else "add --from DIR for a copy"
             error.next = f"{error.next}; or {advice}" if error.next else advice
             raise error
-        warn(f"reading only {place}, because {error.describe()}")
-        credentials, access = read_bucket_credentials(), ""
-        if BackupPlace.parse(place).kind == "bucket" and credentials:
-            access = msgspec.json.encode(Access(credentials=credentials)).decode()
-        for name in self._list_names_in_file(fleet):
-            source = BackupSource(service=name, place=place, access=access)
+        stores = self._read_location(place, map(FormerName, self._list_names_in_file(fleet)), keys)
+        if not stores:
+            raise error
+        if self._wish.backup_id or all(store.catalog == Catalog() for store in stores):
+            return Search(stores=stores)
+        if names := find_proven_names(fleet, stores):
+            return Search(stores=self._read_location(place, names, keys))
+        raise self._build_refusal(fleet, stores, error)
+
+    def _read_location(
+        self, place: str, names: Iterable[FormerName], keys: Sequence[str]
+    ) -> list[Store]:
+        stores, access = [], read_operator_access(place)
+        for name in names:
+            source = BackupSource(
+                service=name.name, place=place, access=access, since=name.since, until=name.until
+            )
             if is_on_hosts(place) and not self._host.identify(source):
                 continue  # A host that lacks the backups does not get their key.
-            derived = [backup_keys.derive_service_key(key, name) for key in keys]
-            search.stores.append(self._host.read(source, derived))
-        if not search.stores:
-            raise error
-        return search
+            derived = [backup_keys.derive_service_key(key, name.name) for key in keys]
+            stores.append(self._host.read(source, derived, reads_names=not self._wish.backup_id))
+        return stores
+
+    def _build_refusal(
+        self, fleet: FleetFile, stores: Sequence[Store], error: SteadError
+    ) -> ConflictError:
+        """Name the backups, because the command that lists them needs the unreachable hosts."""
+        wish, options = self._wish, self._options
+        words = ["restore", "--from-env", options.environment or "", "--service", wish.service]
+        if options.service is not None:
+            words += ["--from-service", options.service]
+        # With its own selector, this command does not get that of the source.
+        command = routing.get_selector().rewrite_hints(f"stead {shlex.join(words)}")
+        choices, rows = [], []
+        for store in filter(lambda store: store.catalog.backups, stores):
+            name, backups = (
+                store.source.service,
+                sorted(store.catalog.backups, key=attrgetter("at")),
+            )
+            rows += [{"service": name, "id": row.id, "at": row.at} for row in backups]
+            earlier = [row for row in backups if row.at <= (wish.at or inf)]
+            row = earlier[-1] if earlier else backups[0]
+            choices.append(f"for {name} as of {describe_moment(row.at)}: {command} {row.id}")
+        return ConflictError(
+            fleet.backups.place,
+            f"does not prove which backups have the data of {options.service or wish.service}, and "
+            f"the hosts that know it cannot be asked: {error}",
+            next="; ".join(["pass a backup's ID", *choices, "add --at TIME to see earlier IDs"]),
+            backups=rows,
+        )
 
     # --- Data that may have to pass through this machine
 
@@ -397,6 +437,19 @@ class _Sources:
             allows_differences=wish.allows_differences,
         )
         return self._host.receive_extract(replace(store, source=source), stage)
+
+
+def find_proven_names(fleet: FleetFile, stores: Sequence[Store]) -> tuple[FormerName, ...]:
+    """Return the names and periods of a service's data, if its last backup agrees with the file.
+
+    Otherwise, that backup may be one of another service that had the name, or of another host.
+    """
+    store = next((item for item in stores if item.source.service in fleet.services), None)
+    if store is None:
+        return ()
+    data = fleet.services[store.source.service].data
+    is_rename_saved = not data.source or any(name.name == data.source for name in store.names[1:])
+    return store.names if is_rename_saved and not data.is_separate else ()
 
 
 def choose_copy(copies: Sequence[LocalCopy], wish: Wish, directory: Path) -> LocalCopy:

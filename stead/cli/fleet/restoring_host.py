@@ -25,6 +25,7 @@ from supervisor.fleet.data.source_messages import (
     DiscardTransfer,
     ExportExtract,
     FilePiece,
+    ListSource,
     ReceivePiece,
     list_files,
     read_pieces,
@@ -40,15 +41,24 @@ class RestoringHost:
     def __init__(self, ring: Ring, member_id: str, cleanup: ExitStack) -> None:
         self._ring, self._member_id, self._cleanup = ring, member_id, cleanup
 
-    def read(self, source: BackupSource, keys: Sequence[str]) -> Store:
+    def read(
+        self, source: BackupSource, keys: Sequence[str], *, reads_names: bool = False
+    ) -> Store:
         """Return a source as this host sees it, with the first of the keys that opens it."""
         *others, last = keys
         for key in others:
             with suppress(DeniedError):
-                return self.read(source, [key])
+                return self.read(source, [key], reads_names=reads_names)
         source = replace(source, key=last)
-        catalog = read_source(self._ring, self._member_id, source).catalog
-        return Store(ring=self._ring, host=self._member_id, source=source, catalog=catalog)
+        request = ListSource(source=source, reads_names=reads_names)
+        contents = send_to_current_host(self._ring, self._member_id, request)
+        return Store(
+            ring=self._ring,
+            host=self._member_id,
+            source=source,
+            catalog=contents.catalog,
+            names=contents.names,
+        )
 
     def identify(self, source: BackupSource) -> str:
         """Return the ID of a directory's repository on this host, or "". No key is sent."""

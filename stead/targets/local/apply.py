@@ -10,7 +10,8 @@ from contextlib import ExitStack
 
 from msgspec.structs import replace
 
-from stead.agent.restic_download import provide_restic
+from hart.root import Root
+from stead.agent.restic_download import require_restic
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.build_machines import BuildMachines
@@ -22,7 +23,21 @@ from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine
 from stead.targets.local.machine import LocalMachine
+from steadlib.errors import UnavailableError
 from supervisor.model.messages.ring import GetRingStatus
+
+
+def prepare_backups(fleet: FleetFile, root: Root) -> None:
+    """Provide restic, or raise an error if a service would be left without its backups."""
+    try:
+        require_restic(root)
+    except UnavailableError as error:
+        keeps_data = not all(service.data.is_disposable for service in fleet.services.values())
+        if keeps_data and not fleet.backups.is_declined:
+            error.cause += "; nothing was changed"
+            table = fleet.name_table("fleet")
+            error.next += f'; or, to do without backups, add to [{table}]: backup-at = "never"'
+            raise
 
 
 def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -36,7 +51,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
     if not options.dry_run:
         machine.create_directory()
-        provide_restic(machine.root)
+        prepare_backups(fleet, machine.root)
         machine.start_supervisor()
         if uses_own_depot:
             machine.depot.start()

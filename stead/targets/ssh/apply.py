@@ -29,7 +29,6 @@ from stead.plan.ring_state import RingState
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
-from stead.targets.ssh.earlier_hosts import record_hosts
 from stead.targets.ssh.login_steps import SshLogins
 from stead.targets.ssh.packages import SshDepot, SshHosts
 from stead.targets.ssh.setup import Setup
@@ -90,8 +89,6 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions, key_copy: RingKeyCop
                 show_plan_lines(lines)
             members = setup.list_members() if options.dry_run else connections.usable
             member_ids = {entry: connections.open_member(entry).member_id for entry in members}
-        if not options.dry_run:
-            record_hosts(fleet)
         has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
         result = HostSetup(
             member_ids=member_ids,

@@ -2,15 +2,17 @@
 
 Hosts without a ring key form a new ring, whose services start without data. That is wrong if the
 fleet has run before, and the file has only replaced all of its hosts. Two sources know the
-*earlier hosts*: this machine records those of its last apply, and Git has the file's versions.
+*earlier hosts*: this machine records those of the last revision with services that it has published,
+and Git has the file's versions. A host is *unused* if it was set up, but has never had a service.
 
 - If an earlier host still runs the fleet, the file must list it, so that its data can move.
+- If all earlier hosts are unused, there is nothing to replace.
 - Otherwise, the new ring needs confirmation like a removal.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -27,10 +29,12 @@ from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.listing import summarize_names
+from supervisor.fleet.messages import FleetState
+from supervisor.model.private_network import NETWORK_SERVICE
 
 
 def record_hosts(fleet: FleetFile) -> None:
-    """Record the hosts of a ring that exists. A read-only home directory must not stop an apply."""
+    """Record the hosts of a fleet with services. A read-only home must not stop an apply."""
     path = _locate_record(fleet)
     with suppress(OSError, SteadError):
         make_dirs(path.parent, mode=0o700)
@@ -72,13 +76,28 @@ def _read_ssh_hosts(fleet: FleetFile, text: str) -> list[str]:
     return []
 
 
+def is_unused(ring: str, survey: HostSurvey, read_fleet: Callable[[], FleetState]) -> bool:
+    """Return whether a host proves that the first apply to its ring has declared no service."""
+    if not (survey.is_in_ring(ring) and survey.runs_supervisor):
+        return False
+    if set(survey.system.services) - {NETWORK_SERVICE}:  # A project has them without a revision.
+        return False
+    state = read_fleet()
+    return state.revision <= 1 and not state.declaration.services  # It may declare only the depot.
+
+
 def plan_replacement(
-    fleet: FleetFile, earlier_hosts: Sequence[str], surveys: Mapping[str, HostSurvey]
+    fleet: FleetFile,
+    earlier_hosts: Sequence[str],
+    surveys: Mapping[str, HostSurvey],
+    unused: Collection[str] = (),
 ) -> list[PlanLine]:
     """Return the line that confirms a new ring, or raise an error if the earlier one still runs.
 
     `surveys` has the earlier hosts that can be reached.
     """
+    if set(earlier_hosts) <= set(unused):
+        return []
     refuse_missing_lines(
         fleet.source,
         (
@@ -93,8 +112,6 @@ def plan_replacement(
             if survey.is_in_ring(fleet.name) and survey.runs_supervisor and survey.system.services
         ),
     )
-    if not earlier_hosts:
-        return []
     reason = (
         f"it was on {summarize_names(earlier_hosts)}, and none of the file's hosts has its state; "
         "services start without their data, unless a backup has it"

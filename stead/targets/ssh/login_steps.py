@@ -12,7 +12,7 @@ from typing import assert_never
 from stead.plan import plan_steps
 from stead.plan.ring_state import RingState
 from stead.targets.cloud import RingKeyCopy
-from stead.targets.ssh import expulsion
+from stead.targets.ssh import earlier_hosts, expulsion
 from stead.targets.ssh.private_network import SshNetwork
 from stead.targets.ssh.setup import Setup
 
@@ -28,6 +28,9 @@ class SshLogins:
 
     def list_unlinked_hosts(self, state: RingState) -> list[str]:
         return self._network.list_unlinked_hosts(state)
+
+    def record_hosts(self) -> None:
+        earlier_hosts.record_hosts(self._connections.fleet)
 
     def run(self, step: plan_steps.LoginStep) -> None:
         match step:

@@ -77,13 +77,19 @@ class Setup:
         """Return the step that confirms a new ring, if the fleet has had another one."""
         earlier, surveys = earlier_hosts.list_earlier_hosts(self.fleet), {}
         unlisted = [entry for entry in earlier if entry not in self.fleet.hosts]
+        unused: set[str] = set()
         with Connections(self.fleet, former_entries=unlisted) as connections:
 
             def survey_host(entry: str) -> None:
+                def read_fleet() -> FleetState:
+                    return connections.open_member(entry).send(GetFleet())
+
                 surveys[entry] = connections.survey(entry)
+                if earlier_hosts.is_unused(self.fleet.name, surveys[entry], read_fleet):
+                    unused.add(entry)
 
             connections.try_each(survey_host, unlisted, is_quiet=True)
-        return earlier_hosts.plan_replacement(self.fleet, earlier, surveys)
+        return earlier_hosts.plan_replacement(self.fleet, earlier, surveys, unused)
 
     def place_depot(self, fleet_state: FleetState | None) -> None:
         """Choose the depot's host. Until the depot is started, it has its declared address."""

@@ -27,12 +27,14 @@ from msgspec.structs import replace
 from steadlib.errors import DeniedError, FormatError, NotFoundError, UnavailableError
 from steadlib.files import make_dirs, read_optional, translate_os_errors
 from steadlib.limits import KIB
-from steadlib.messages import to_plain
+from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
+from supervisor.fleet.core.declaration import FormerName
+from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.source_messages import (
@@ -62,7 +64,15 @@ from supervisor.model.backups.source_paths import (
     get_transfers_dir,
     locate_repository,
 )
-from supervisor.model.backups.tasks import BackupSource, Extract, ListBackups, get_private_dir
+from supervisor.model.backups.tasks import (
+    BackupSource,
+    Catalog,
+    Extract,
+    ListBackups,
+    Location,
+    ReadNewestBackup,
+    get_private_dir,
+)
 from supervisor.model.spec.spec import validate_service_name
 
 ABANDONED_AFTER_S: Final = DAY_S  # A killed command leaves its transfer behind.
@@ -116,7 +126,24 @@ async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> S
         needs_key = not is_directory or (has_made_backups and bool(config))
         return SourceContents(repository_id=repository_id, needs_key=needs_key)
     catalog = await run_task(host, ListBackups(service=name, source=source))
-    return SourceContents(catalog=catalog, repository_id=repository_id)
+    names = await _read_names(host, source, catalog) if request.reads_names else ()
+    return SourceContents(catalog=catalog, repository_id=repository_id, names=names)
+
+
+async def _read_names(host: Host, source: BackupSource, catalog: Catalog) -> tuple[FormerName, ...]:
+    """Return the names in the last backup, or none if that cannot be read."""
+    if not catalog.backups or source.transfer or source.place == HOST_PLACE:
+        return ()
+    location = Location(place=source.place, key=source.key, access=source.access or "{}")
+    task = ReadNewestBackup(service=source.service, location=location, dry_run=True)
+    try:
+        newest = await run_task(host, task)
+    except NotFoundError, UnavailableError:
+        return ()
+    if newest is None or newest.at < max(row.at for row in catalog.backups):
+        return ()
+    record = from_plain(newest.group.record, ServiceRecord, thing="the record of a backup")
+    return FormerName(source.service, since=record.named_at), *record.former_names
 
 
 @handler()
@@ -142,10 +169,13 @@ async def export_extract(
     return stream()
 
 
-def _get_own_source(host: Host, name: str) -> BackupSource:
-    place = host.parts[DataKeeper].read_view(validate_service_name(name)).backup_place
-    source = BackupSource(service=name, place=place)
-    if not place or not locate_repository(host.root, source).startswith("/"):
+def _get_exported_source(host: Host, name: str, source: BackupSource | None) -> BackupSource:
+    """Return the given source or else the service's own, which must be a directory."""
+    if source is None:
+        place = host.parts[DataKeeper].read_view(validate_service_name(name)).backup_place
+        source = BackupSource(service=name, place=place)
+    validate_service_name(source.service)
+    if not source.place or not locate_repository(host.root, source).startswith("/"):
         raise NotFoundError(f"service {name}", f"has no backups on {host.sys.hostname}")
     return source
 
@@ -154,10 +184,12 @@ def _get_own_source(host: Host, name: str) -> BackupSource:
 async def describe_repository(
     host: Host, request: DescribeRepository, _: ProgressCallback
 ) -> RepositoryFacts:
-    source = complete_source(host, _get_own_source(host, request.service))
+    source = complete_source(host, _get_exported_source(host, request.service, request.source))
     directory = get_private_dir(host.root, source.service)
     with translate_os_errors(directory):
-        state = BackupState.from_wire(json.loads((directory / STATE_FILE).read_bytes()))
+        state = BackupState(place=source.place)
+        if request.source is None:
+            state = BackupState.from_wire(json.loads((directory / STATE_FILE).read_bytes()))
         key = source.key or (directory / HOST_KEY_FILE).read_text()
     return RepositoryFacts(state=state, key=key)
 
@@ -166,7 +198,7 @@ async def describe_repository(
 async def export_repository(
     host: Host, request: ExportRepository, _: ProgressCallback
 ) -> AsyncGenerator[object]:
-    source = _get_own_source(host, request.service)
+    source = _get_exported_source(host, request.service, request.source)
     directory = Path(locate_repository(host.root, source))
 
     async def stream() -> AsyncGenerator[object]:
@@ -181,6 +213,9 @@ async def export_repository(
 @asynccontextmanager
 async def _hold_backups(private_dir: Path) -> AsyncGenerator[None]:
     """Hold the workers' lock, so that no cleanup deletes a file that has yet to be sent."""
+    if not private_dir.is_dir():  # This host has never written to these backups.
+        yield
+        return
     with (private_dir / LOCK_FILE).open("w") as file:
         while True:
             with suppress(BlockingIOError):

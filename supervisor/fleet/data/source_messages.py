@@ -17,6 +17,7 @@ from msgspec import Meta, Struct
 from steadlib.files import make_dirs
 from steadlib.limits import KIB
 from supervisor.base.control.messages import OperatorRole, Request
+from supervisor.fleet.core.declaration import FormerName
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.tasks import BackupSource, Catalog, Stage, TransferName
 
@@ -59,16 +60,21 @@ def read_pieces(directory: Path, paths: Iterable[Path]) -> Iterator[FilePiece]:
 
 
 class SourceContents(Struct, frozen=True, kw_only=True):
-    """What a host finds in a source. With `needs_key`, it has backups that it cannot open."""
+    """What a host finds in a source. With `needs_key`, it has backups that it cannot open.
+
+    `names` are those that the last backup records for its data, the present one first.
+    """
 
     catalog: Catalog = Catalog()
     repository_id: str = ""  # It is the same on all hosts that share a directory.
     needs_key: bool = False
+    names: tuple[FormerName, ...] = ()
 
 
 class ListSource(Request[SourceContents], tag="data source", kw_only=True):
     required_role = OperatorRole.OPERATE
     source: BackupSource
+    reads_names: bool = False  # This works only for a source at a backup location.
 
 
 class ExportExtract(Request[None], tag="data extract", kw_only=True):
@@ -84,15 +90,17 @@ class RepositoryFacts(Struct, frozen=True, kw_only=True):
 
 
 class DescribeRepository(Request[RepositoryFacts], tag="data repository", kw_only=True):
-    """Return the state and the key of a service's own backups. This needs the control socket."""
+    """Return the state and the key of a service's backups. This needs the control socket."""
 
     service: str
+    source: BackupSource | None = None  # It replaces the service's own backups, and has no state.
 
 
 class ExportRepository(Request[None], tag="data export", kw_only=True):
-    """Stream the pieces of a service's own backups. This needs the control socket."""
+    """Stream the pieces of a service's backups. This needs the control socket."""
 
     service: str
+    source: BackupSource | None = None  # It replaces the service's own backups.
 
 
 class ReceivePiece(Request[None], tag="data receive", kw_only=True):

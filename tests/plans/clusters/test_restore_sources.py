@@ -162,3 +162,31 @@ def test_a_moment_from_before_a_rename_and_two_changes_of_leader_is_restored(tmp
         assert 0 in {row["generation"] for row in listed}
         assert [fleet.list_rows(on=number) for number in fleet.hosts] == [rows] * 3
         fleet.command("fleet", "backup", "--test", on=fleet.find_leader())
+
+
+@pytest.mark.parametrize("has_location", [True, False])
+def test_a_copy_has_the_backups_from_before_a_rename(tmp_path, has_location):
+    with start_data_fleet(tmp_path, "uploads") as fleet:
+        if not has_location:
+            del fleet.file["fleet"]["backup-to"]
+        services, copy = fleet.file["service"], tmp_path / "copy"
+
+        def list_ids(*options):
+            output = fleet.command("fleet", "backup", "--list", "--json", *options).out
+            return [row["id"] for row in json.loads(output)]
+
+        fleet.add_host(0, "files")
+        fleet.apply()
+        with fleet.writing("uploads"):
+            fleet.await_backup("uploads")
+        fleet.command("fleet", "backup")
+        first = list_ids()[-1]
+        services["files"] = services.pop("uploads") | {"data-from": "uploads"}
+        if "uploads.default" in fleet.file.get("config", {}):
+            fleet.file["config"]["files.default"] = fleet.file["config"].pop("uploads.default")
+        fleet.apply()
+        for _ in range(2):
+            fleet.command("fleet", "backup", f"--copy-to={copy}")
+
+        assert len(list(copy.glob("*/*/snapshots"))) == 2
+        fleet.command("fleet", "restore", f"--from={copy}", first, "--yes")

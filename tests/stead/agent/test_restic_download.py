@@ -2,6 +2,7 @@
 
 import runpy
 import sys
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
@@ -9,6 +10,8 @@ import pytest
 from hart.root import Root
 from stead.agent.restic_download import format_retry_command, provide_restic
 from stead.bundle import tools
+from stead.files.fleet_file import parse_fleet_file
+from stead.targets.local.apply import prepare_backups
 from steadlib.errors import UnavailableError
 from supervisor.backups.restic_program import find_restic
 
@@ -64,3 +67,25 @@ def test_an_old_restic_of_the_host_does_not_count(root, monkeypatch):
     monkeypatch.setattr(tools, "provide_tool", unpack_tool)
     provide_restic(root)
     assert find_restic(root, oldest=(0, 17)).read_text() == "downloaded"
+
+
+@pytest.mark.parametrize(
+    ("settings", "service", "is_refused"),
+    [
+        ({}, {}, True),
+        ({"backup-to": "/var/backups"}, {}, True),
+        ({"backup-at": "never"}, {}, False),
+        ({}, {"disposable-data": True}, False),
+    ],
+)
+def test_a_local_fleet_with_backups_needs_restic(root, monkeypatch, settings, service, is_refused):
+    failure = UnavailableError("conda-forge", "is unreachable")
+    monkeypatch.setattr(tools, "provide_tool", Mock(side_effect=failure))
+    document = {
+        "fleet": {"name": "shop"} | settings,
+        "hosts": {"localhost": ["db"]},
+        "service": {"db": {"ident": "t/db", "roles": ["db"]} | service},
+    }
+
+    with pytest.raises(UnavailableError) if is_refused else nullcontext():
+        prepare_backups(parse_fleet_file(document, "fleet.toml"), root)

@@ -213,3 +213,49 @@ def test_a_former_hosts_backup_does_not_replace_an_unreachable_ones(
 
     assert restore(old, "b", "--from-service=a") == UnavailableError.exit_code
     assert (restore(old, "b", "--from-service=a", first), list_data(old, "b")) == (0, {"1"})
+
+
+def list_incomplete(host, service, code):
+    result = host.stead("fleet", "backup", "--list", f"--service={service}", "--json")
+    assert result.returncode == code, result.stderr
+    rows, _ = json.JSONDecoder().raw_decode(result.stdout)
+    return [row["id"] for row in rows]
+
+
+@LONG
+def test_a_list_without_a_former_names_backups_fails_after_its_rows(fleet, environ):
+    host = fleet.hosts[0]
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    save(fleet, host, "a", "1")
+    apply(fleet, render(LOCATION, b="a"), "--yes")
+    second = save(fleet, host, "b", "2")
+    environ["STEAD_BACKUP_KEY"] = "1" * 64
+
+    assert second in list_incomplete(host, "b", UsageError.exit_code)
+
+
+@LONG
+def test_a_bucket_is_listed_without_the_services_host(fleet, environ):
+    lost, other = fleet.hosts
+    create_token(fleet, environ)
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    first = save(fleet, lost, "a", "1")
+    lost.power_off()
+    fleet.wait(120)
+    environ |= {"STEAD_BACKUP_ACCESS_KEY_ID": "id", "STEAD_BACKUP_SECRET_ACCESS_KEY": "secret"}
+
+    assert first in list_ids(other, "a")
+
+
+@LONG
+def test_a_list_without_the_backups_on_an_unreachable_host_fails_after_its_rows(fleet, environ):
+    old, new = fleet.hosts
+    create_token(fleet, environ)
+    apply(fleet, render("", a=None), "--yes")
+    first = save(fleet, old, "a", "1")
+    apply(fleet, render("", "h2", a=None), "--yes")
+    save(fleet, new, "a", "2")
+    new.power_off()
+    fleet.wait(120)
+
+    assert first in list_incomplete(old, "a", UnavailableError.exit_code)

@@ -3,6 +3,7 @@
 import json
 from contextlib import ExitStack
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -10,12 +11,13 @@ from msgspec.structs import replace
 from stead.apply import backup_keys
 from stead.cli.fleet import backup, restore_sources
 from stead.cli.fleet.backup_copies import ORIGIN_FILE
-from stead.cli.fleet.backup_stores import Store
+from stead.cli.fleet.backup_stores import Store, limit_catalog
 from stead.cli.fleet.restore_sources import SourceOptions, Wish
+from stead.files.env_option import Selector
 from stead.files.fleet_file import parse_fleet_file
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, UnavailableError
-from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
+from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, FormerName
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.tasks import BackupRow, BackupSource, Catalog
 
@@ -28,7 +30,8 @@ class StagingRing:
 
     client = None
 
-    def __init__(self, repository_id="", **catalogs):
+    def __init__(self, repository_id="", names=(), **catalogs):
+        self._names = names  # Those that the last backup of the first one records.
         self._repository_id, self._catalogs, self.sources = repository_id, catalogs, []
 
     def send_to(self, _, request):
@@ -36,7 +39,13 @@ class StagingRing:
             return None
         self.sources.append(request.source)
         catalog = self._catalogs.get(request.source.service, Catalog())
-        return SourceContents(catalog=catalog, repository_id=self._repository_id)
+        name = FormerName(request.source.service, request.source.until, request.source.since)
+        has_names = request.reads_names and self._names and self._names[0].name == name.name
+        return SourceContents(
+            catalog=limit_catalog(catalog, name),
+            repository_id=self._repository_id,
+            names=self._names if has_names else (),
+        )
 
 
 @pytest.fixture(autouse=True)
@@ -44,9 +53,11 @@ def _provide_key(monkeypatch):
     monkeypatch.setattr(backup_keys, "list_available_keys", lambda *_: [KEY])
 
 
-def build_catalog(at):
+def build_catalog(*times):
     fields = {"host": "", "generation": 0, "complete": True, "test_passed": None}
-    return Catalog(backups=[BackupRow(id=f"{at:08}", at=at, needs_log=False, **fields)])
+    return Catalog(
+        backups=[BackupRow(id=f"{at:08}", at=at, needs_log=False, **fields) for at in times]
+    )
 
 
 def build_state(name):
@@ -56,9 +67,9 @@ def build_state(name):
     return replace(state, fleet=replace(state.fleet, declaration=Declaration(backups=backups)))
 
 
-def build_sources(ring):
+def build_sources(ring, **wish):
     """Return the sources for staging's service `a`."""
-    wish, state = Wish(service="a", host="h1"), build_state("staging")
+    wish, state = Wish(service="a", host="h1", **wish), build_state("staging")
     return restore_sources._Sources(ring, state, wish, SourceOptions(), ExitStack())
 
 
@@ -97,11 +108,45 @@ def read_renamed_production():
 
 
 def test_an_unreachable_environment_is_searched_under_its_new_name():
-    sources = build_sources(StagingRing("same", a=build_catalog(1), b=build_catalog(2)))
+    names = (FormerName("b"), FormerName("a"))
+    sources = build_sources(StagingRing("same", names, a=build_catalog(1), b=build_catalog(2)))
 
     search = sources._search_location(read_renamed_production(), UnavailableError("p1", "is down"))
 
     assert sources._choose(search).source.service == "b"
+
+
+@pytest.mark.parametrize(("at", "backup_id"), [(4, "00000001"), (None, "00000006")])
+def test_an_unreachable_environments_namesakes_are_left_out(at, backup_id):
+    """Another service was `b` until 5, and a third one has been `a` since 7."""
+    names = (FormerName("b", since=5), FormerName("a", until=7))
+    ring = StagingRing("same", names, a=build_catalog(1, 8), b=build_catalog(3, 6))
+    sources = build_sources(ring, at=at)
+
+    search = sources._search_location(read_renamed_production(), UnavailableError("p1", "is down"))
+
+    assert [row.id for row in sources._choose(search).catalog.backups] == [backup_id]
+
+
+@pytest.mark.parametrize("names", [(), (FormerName("b"),)])
+def test_a_location_that_does_not_prove_whose_data_it_has_needs_an_id(monkeypatch, names):
+    """`b` has no backup since its rename, so those under its name are another service's."""
+    monkeypatch.setattr(restore_sources.routing, "get_selector", lambda: Selector.parse("staging"))
+    open_ring = Mock(side_effect=UnavailableError("p1", "is down"))
+    monkeypatch.setattr(restore_sources.routing, "open_ring", open_ring)
+    ring = StagingRing("same", names, a=build_catalog(1), b=build_catalog(2))
+    sources = build_sources(ring)
+    sources._options = SourceOptions(environment="production")
+
+    with pytest.raises(ConflictError) as caught:
+        sources._open_environment(read_renamed_production())
+
+    assert (
+        "stead --env staging restore --from-env production --service a 00000001"
+        in caught.value.next
+    )
+    source = build_sources(ring, backup_id="00000001")._open_environment(read_renamed_production())
+    assert source.service == "a"
 
 
 def test_a_host_without_an_unreachable_environments_directory_gets_no_key():

@@ -1,15 +1,22 @@
 """Test that replacing all hosts of a fleet starts no second, empty fleet unasked."""
 
 import tomllib
+from contextlib import suppress
+from unittest.mock import MagicMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
 from stead.apply.confirmation import confirm
+from stead.apply.executor import Executor
 from stead.clones import run_git
 from stead.files.fleet_file import parse_fleet_file
-from stead.targets.ssh import earlier_hosts
+from stead.plan.plan_steps import PublishRevision
+from stead.plan.ring_state import RingState
+from stead.targets.ssh import apply, earlier_hosts, setup
 from stead.targets.ssh.setup_rules import HostSurvey
 from steadlib.errors import ConflictError
+from supervisor.fleet.core.declaration import Declaration
 from tests.support.errors import raises_error
 
 FILE = """
@@ -88,3 +95,44 @@ def test_an_earlier_host_that_still_runs_the_fleet_must_be_listed(write):
         earlier_hosts.plan_replacement(write("new"), ["me@old"], {"me@old": survey(**RUNNING)})
     (missing,) = caught.value.data["lines"]
     assert (missing["table"], tomllib.loads(missing["line"])) == ("hosts", {"me@old": []})
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_only_an_apply_that_publishes_services_leaves_a_ring_to_replace(
+    write, monkeypatch, is_refused
+):
+    def apply_to_target(target, *_):
+        if is_refused:
+            raise ConflictError("the file", "is refused")
+        step = Mock(PublishRevision, declaration=Declaration(services={"web": None}), restore=None)
+        step.new_configs = {}
+        Executor(replace(target, ring=Mock()), MagicMock(), Mock(clone=None)).run_step(step)
+
+    fleet, connections = write("old"), MagicMock(failures={})
+    connections.__enter__.return_value, connections.fleet = connections, fleet
+    connections.__exit__.return_value = False
+    monkeypatch.setattr(apply, "Connections", lambda _: connections)
+    monkeypatch.setattr(apply, "find_settled_members", lambda *_, **__: {})
+    monkeypatch.setattr(apply, "apply_to_target", apply_to_target)
+    with suppress(ConflictError):
+        apply.apply_over_ssh(fleet, Mock(dry_run=False), None)
+
+    earlier = earlier_hosts.list_earlier_hosts(write("new"))
+    assert bool(earlier_hosts.plan_replacement(write("new"), earlier, {})) != is_refused
+
+
+@pytest.mark.parametrize(("revision", "is_replaced"), [(0, False), (1, False), (5, True)])
+def test_a_host_that_was_only_set_up_has_no_ring_to_replace(
+    write, tmp_path, monkeypatch, revision, is_replaced
+):
+    write("old")
+    commit(tmp_path)
+    connections = MagicMock(fleet=write("new"))
+    connections.__enter__.return_value = connections
+    connections.try_each = lambda work, entries, **_: list(map(work, entries))
+    connections.survey.return_value = survey(keys="shop-1", supervisor="active")
+    state = replace(RingState.build_empty("shop").fleet, revision=revision)
+    connections.open_member.return_value.send.return_value = state
+    monkeypatch.setattr(setup, "Connections", lambda *_, **__: connections)
+
+    assert bool(setup.Setup(connections, assume_yes=False).plan_replacement()) == is_replaced

@@ -47,6 +47,9 @@ class SimulatedLogins:
     def __init__(self, fleet, ring):
         self._fleet, self._ring = fleet, ring
 
+    def record_hosts(self):
+        """Do nothing, because simulated hosts have no SSH entries."""
+
     def list_unlinked_hosts(self, state):
         return []
 
