@@ -2,7 +2,7 @@
 
 Hosts without a ring key form a new ring, whose services start without data. That is wrong if the
 fleet has run before, and the file has only replaced all of its hosts. Two sources know the
-*earlier hosts*: this machine records those of the last revision with services that it has published,
+*earlier hosts*: this machine records those of its last revision that has had services,
 and Git has the file's versions. A host is *unused* if it was set up, but has never had a service.
 
 - If an earlier host still runs the fleet, the file must list it, so that its data can move.

@@ -213,7 +213,7 @@ async def export_repository(
 @asynccontextmanager
 async def _hold_backups(private_dir: Path) -> AsyncGenerator[None]:
     """Hold the workers' lock, so that no cleanup deletes a file that has yet to be sent."""
-    if not private_dir.is_dir():  # This host has never written to these backups.
+    if not await asyncio.to_thread(private_dir.is_dir):  # This host has never made such backups.
         yield
         return
     with (private_dir / LOCK_FILE).open("w") as file:

@@ -1,6 +1,5 @@
 """A fleet restores the backups of another environment, of a local copy and of a former name."""
 
-import json
 from contextlib import suppress
 
 import psycopg
@@ -156,7 +155,7 @@ def test_a_moment_from_before_a_rename_and_two_changes_of_leader_is_restored(tmp
             with fleet.writing("postgresql"):
                 fleet.await_log()
 
-        listed = json.loads(fleet.command("fleet", "backup", "--list", "--json", on=2).out)
+        listed = fleet.list_backups(on=2)
         fleet.command("fleet", "restore", f"--at={format_at(moment)}", "--yes", on=2)
 
         assert 0 in {row["generation"] for row in listed}
@@ -170,20 +169,13 @@ def test_a_copy_has_the_backups_from_before_a_rename(tmp_path, has_location):
         if not has_location:
             del fleet.file["fleet"]["backup-to"]
         services, copy = fleet.file["service"], tmp_path / "copy"
-
-        def list_ids(*options):
-            output = fleet.command("fleet", "backup", "--list", "--json", *options).out
-            return [row["id"] for row in json.loads(output)]
-
         fleet.add_host(0, "files")
         fleet.apply()
         with fleet.writing("uploads"):
             fleet.await_backup("uploads")
         fleet.command("fleet", "backup")
-        first = list_ids()[-1]
+        first = fleet.list_backups()[-1]["id"]
         services["files"] = services.pop("uploads") | {"data-from": "uploads"}
-        if "uploads.default" in fleet.file.get("config", {}):
-            fleet.file["config"]["files.default"] = fleet.file["config"].pop("uploads.default")
         fleet.apply()
         for _ in range(2):
             fleet.command("fleet", "backup", f"--copy-to={copy}")

@@ -20,8 +20,10 @@ LONG = pytest.mark.long
 
 
 @pytest.fixture(autouse=True)
-def _provide_key(environ):
+def _provide_key_and_token(fleet, environ):
+    """Without the token, the other hosts cannot be asked, so a list would be incomplete."""
     environ |= BACKUP_KEY
+    create_token(fleet, environ)
 
 
 def render(location, host="h1", **sources):
@@ -108,7 +110,6 @@ def test_the_backups_of_a_new_service_with_a_former_name_are_not_the_old_datas(f
 @LONG
 def test_a_moment_of_a_former_name_is_refused_without_the_key(fleet, environ):
     host = fleet.hosts[0]
-    create_token(fleet, environ)
     apply(fleet, render(LOCATION, a=None), "--yes")
     save(fleet, host, "a", "1")
     fleet.wait(600)
@@ -126,7 +127,6 @@ def test_a_moment_of_a_former_name_is_refused_without_the_key(fleet, environ):
 @LONG
 def test_a_backup_that_has_stayed_on_a_former_host_is_restored(fleet, environ, monkeypatch):
     old, new = fleet.hosts
-    create_token(fleet, environ)
     apply(fleet, render("", a=None), "--yes")
     first = save(fleet, old, "a", "1")
     apply(fleet, render("", "h2", a=None), "--yes")
@@ -146,7 +146,6 @@ def test_a_backup_that_has_stayed_on_a_former_host_is_restored(fleet, environ, m
 @pytest.mark.parametrize("location", [LOCATION, ""])
 def test_a_removed_services_backups_are_listed_and_restored_into_another(fleet, environ, location):
     host = fleet.hosts[0]
-    create_token(fleet, environ)
     apply(fleet, render(location, a=None, b=None), "--yes")
     first = save(fleet, host, "a", "1")
     apply(fleet, render(location, b=None), "--yes")
@@ -196,7 +195,6 @@ def test_a_former_hosts_backup_does_not_replace_an_unreachable_ones(
 ):
     """`--from-service` searches in the same way as `--from-env`."""
     old, new = fleet.hosts
-    create_token(fleet, environ)
     location = str(tmp_path / "backups") if has_directory else ""
     document = tomllib.loads(render(location, a=None, b=None))
     apply(fleet, dumps(document), "--yes")
@@ -237,7 +235,6 @@ def test_a_list_without_a_former_names_backups_fails_after_its_rows(fleet, envir
 @LONG
 def test_a_bucket_is_listed_without_the_services_host(fleet, environ):
     lost, other = fleet.hosts
-    create_token(fleet, environ)
     apply(fleet, render(LOCATION, a=None), "--yes")
     first = save(fleet, lost, "a", "1")
     lost.power_off()
@@ -250,7 +247,6 @@ def test_a_bucket_is_listed_without_the_services_host(fleet, environ):
 @LONG
 def test_a_list_without_the_backups_on_an_unreachable_host_fails_after_its_rows(fleet, environ):
     old, new = fleet.hosts
-    create_token(fleet, environ)
     apply(fleet, render("", a=None), "--yes")
     first = save(fleet, old, "a", "1")
     apply(fleet, render("", "h2", a=None), "--yes")

@@ -21,13 +21,13 @@ from tests.support.sim.fleet.fleet_files import apply
 fleet, environ = fleet_files.fleet, fleet_files.environ
 
 
-def render(operators, hosts, port=8080):
+def render(operators, hosts, word="old"):
     return dumps(
         {
             "fleet": {"operators": [*map(format_line, operators), "permitted-hosts *"]},
             "hosts": {host: ["web"] if host == "h1" else [] for host in hosts},
             "service": {"web": {"ident": "t/web", "roles": ["web"]}},
-            "config": {"web.default": {"port": port}},
+            "config": {"web.default": {"word": word}},
         }
     )
 
@@ -46,13 +46,13 @@ def lost_host(fleet, environ, tmp_path):
 @pytest.mark.long
 @pytest.mark.simulation
 def test_every_apply_fails_until_a_listed_host_has_the_operators(fleet, lost_host):
-    text = render(["ann"], ["h1", "h2"], port=8081)
+    text = render(["ann"], ["h1", "h2"], word="new")
 
     for _ in range(2):
         apply(fleet, text, "--yes", "--wait=0", code=UnavailableError.exit_code)
     fleet.wait(120)
 
-    assert fleet.hosts[0].serves("web", port=8081)
+    assert fleet.hosts[0].serves("web", word="new")
     plan = apply(fleet, text, "--dry-run", "--json", code=EXIT_DIFFERS)
     assert json.loads(plan.stdout)["steps"] == []
     lost_host.power_on()

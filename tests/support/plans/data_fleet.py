@@ -4,11 +4,13 @@ All hosts see the same directory as their backup location. The clients number th
 """
 
 import copy
+import json
 import os
 import subprocess
 import sys
 import threading
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from http.client import HTTPException
 from itertools import count, pairwise
 from pathlib import Path
@@ -161,7 +163,11 @@ class DataFleet(ThreeTiers):
             for key in ("name", "backup-to")
             if key in source.file["fleet"]
         }
-        live = {"fleet": settings, "hosts": {"localhost": []}}
+        services = {
+            name: {"ident": service["ident"], "roles": ["all"]}
+            for name, service in source.file["service"].items()
+        }
+        live = {"fleet": settings, "hosts": {"localhost": ["all"]}, "service": services}
         path.write_text(
             dumps(
                 {
@@ -176,6 +182,15 @@ class DataFleet(ThreeTiers):
         link.symlink_to(source.root(min(source.hosts, default=0)).path)
         selectors = (f"--env={path}", "--from-env=live")
         return self.command("restore", *selectors, *options, "--yes", code=code, on=on)
+
+    def list_backups(self, on=None):
+        """Return the rows of all backups. Asking the other hosts for theirs needs a token."""
+        options = (f"--name=list{next(self.numbers)}", "--role=administer")
+        token = self.command("sup", "token", "create", *options, on=on).out.strip()
+        environ = self.list_variables(on) | {"STEAD_SUP_TOKEN": token}
+        run = partial(stead, "fleet", "backup", "--list", "--json", env=environ, timeout=1200)
+        self.until("all hosts accept the token", lambda: run().code == 0)
+        return json.loads(run().out)
 
     def list_peers(self, number):
         return list(self.hosts)
