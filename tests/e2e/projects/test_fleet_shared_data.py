@@ -68,7 +68,7 @@ MOUNT = "mkdir -p /mnt/shared; mount --bind /srv/exports/{} /mnt/shared"
 
 
 def create_repository(ann, host):
-    ann.enter_lab_network().folder = ann.home / "shop"
+    ann.folder = ann.home / "shop"
     plan = small_fleet.SITE_PLAN.replace(
         "{{cfg.port}}", "{{cfg.port}} {{pkg.svc_data_path}}/uploads"
     )
