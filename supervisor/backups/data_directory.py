@@ -20,7 +20,7 @@ from msgspec import Struct
 from hart.image.owners import transfer_owner
 from hart.runtime.local_files import NON_DATA_ENTRIES, WORK_DIR_NAME
 from steadlib.errors import ConflictError
-from steadlib.files import fsync_dir, make_dirs, walk
+from steadlib.files import fsync_dir, make_dirs
 from steadlib.linux.account import Account
 from supervisor.backups import work_directory
 from supervisor.backups.shares.mounting import find_share_dir
@@ -165,13 +165,25 @@ def chown_tree(directory: Path, account: Account) -> None:
 
     This is needed because a service's user can have a different UID on each host. The other
     users of an image keep their IDs in the image.
+
+    The user can replace the entries of a directory that it owns with links. Each entry is therefore
+    reached through its parent's descriptor, and a directory is handed over after its contents.
     """
-    if account.owner:
-        uid, gid = account.owner
-        for path in (str(directory), *(entry.path for _, entry in walk(directory))):
-            status = os.lstat(path)
-            owner = transfer_owner((status.st_uid, status.st_gid), (uid, gid))
-            os.chown(path, *owner, follow_symlinks=False)
+    if not (user := account.owner):
+        return
+
+    def hand_over(name: str | Path, parent: int | None) -> None:
+        status = os.lstat(name, dir_fd=parent)
+        owner = transfer_owner((status.st_uid, status.st_gid), user)
+        os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+
+    def fail(error: OSError) -> None:
+        raise error
+
+    for _, children, files, parent in os.fwalk(directory, topdown=False, onerror=fail):
+        for name in (*children, *files):
+            hand_over(name, parent)
+    hand_over(directory, None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,6 +5,7 @@ A program is stopped before it fills a disk, and is killed when this process exi
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import subprocess
@@ -31,23 +32,36 @@ QUOTED_LINE_MAX: Final = 300  # The maximum length of each quoted line.
 
 @contextmanager
 def start_program(
-    argv: Sequence[str], *, enter_namespace: Callable[[], None] | None = None, **options: Any
+    argv: Sequence[str],
+    *,
+    enter_namespace: Callable[[], None] | None = None,
+    subdirectory: Path | None = None,
+    **options: Any,
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Start a program that is killed at the end of the block, or when this process exits."""
+    """Start a program that is killed at the end of the block, or when this process exits.
+
+    It enters `cwd` with the rights of this process, and then `subdirectory` with its own.
+    """
     prctl = LIBC.prctl
     options.setdefault("stdin", subprocess.DEVNULL)
 
     def prepare() -> None:
         if enter_namespace is not None:
             enter_namespace()
+        if subdirectory is not None:
+            os.chdir(subdirectory)
         prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
 
     # `preexec_fn` runs between fork and exec. It is safe here because it only makes system calls.
-    with subprocess.Popen(
-        argv,
-        preexec_fn=prepare,  # noqa: PLW1509
-        **options,
-    ) as process:
+    try:
+        process = subprocess.Popen(argv, preexec_fn=prepare, **options)  # noqa: PLW1509
+    except subprocess.SubprocessError:  # It does not say why `prepare` has failed.
+        if subdirectory is None:
+            raise
+        path = Path(options["cwd"], subdirectory)
+        code = errno.EACCES if path.exists() else errno.ENOENT
+        raise OSError(code, os.strerror(code), str(path)) from None
+    with process:
         try:
             # Make the OOM killer choose this program rather than a service.
             with suppress(OSError):
@@ -94,7 +108,9 @@ def read_all(file: IO[bytes]) -> bytes:
 class ProgramRunner:
     """A runner for the programs in a service's package.
 
-    The programs run in `directory` as the service's user.
+    The programs run in `directory` as the service's user. That user may be unable to reach it, so
+    they enter it as root. Below `top_directory`, the user can plant links, so they enter the rest of
+    the path as the user.
     """
 
     service: str
@@ -103,9 +119,16 @@ class ProgramRunner:
     guard: DiskGuard
     env: Mapping[str, str] = field(default_factory=dict)
     enter_namespace: Callable[[], None] | None = None
+    top_directory: Path | None = None  # The user's directory from which this runner has descended.
 
     def with_directory(self, directory: Path, **env: str) -> ProgramRunner:
-        return replace(self, directory=directory, env={**self.env, **env})
+        top = self.top_directory or self.directory
+        return replace(
+            self,
+            directory=directory,
+            top_directory=top if top in directory.parents else None,
+            env={**self.env, **env},
+        )
 
     def try_run(
         self,
@@ -206,8 +229,10 @@ class ProgramRunner:
                 raise self._describe_failure(argv[0], server.returncode, read_all(log))
 
     def _build_popen_options(self) -> dict[str, Any]:
+        top = self.top_directory
         return {
-            "cwd": self.directory,
+            "cwd": top or self.directory,
+            "subdirectory": self.directory.relative_to(top) if top else None,
             "env": self.env,
             "enter_namespace": self.enter_namespace,
             **self.account.get_popen_arguments(),

@@ -43,7 +43,8 @@ def detach(staged: ProgramRunner, live_data: Path, scratch: Path) -> list[str]:
         client.run(*postgresql.PSQL, f"--command={DISCONNECT_SUBSCRIPTIONS}")
         client.run(*postgresql.PSQL, f"--command={CLOSE_REPLICATION_LOGIN}")
         names = json.loads(client.run(*postgresql.PSQL, f"--command={postgresql.LIST_DATABASES}"))
-    _take_live_settings(server, staged.with_directory(live_data / server.directory.name), scratch)
+    live = staged.with_directory(live_data)
+    _take_live_settings(server, live.with_directory(live_data / server.directory.name), scratch)
     path = ROOT.service(staged.service) / "config/databases"
     configured = (read_optional(path, limit=DATABASES_MAX) or b"").decode().split()
     if configured and names.keys().isdisjoint(configured):

@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+import stat
 import sys
+import tempfile
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -90,10 +92,12 @@ def copy_databases(
             f"{name!r} could not be copied as a SQLite database ({result.reason}) and was backed "
             "up as a plain file"
         )
-        if result.ok:
-            (target / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.move(temporary, target / name)
+        if result.ok and take_copy(temporary, target / name):
             copies.digests[name] = hash_file(target / name)
+        elif result.ok:
+            copies.errors[name] = (
+                f"{name!r} was backed up as a plain file, because another process replaced its copy"
+            )
         elif result.code == sqlite_copy.EXIT_DAMAGED and (
             is_upload or not is_application_database(name, known_databases)
         ):
@@ -102,6 +106,26 @@ def copy_databases(
             copies.errors[name] = message
         temporary.unlink(missing_ok=True)
     return copies
+
+
+def take_copy(copy: Path, target: Path) -> bool:
+    """Move a copy out of the user's directory, or return False if it is not that user's own file.
+
+    The user could replace the copy between a check and a read. It is therefore first renamed into a
+    private directory, because a rename follows no link.
+    """
+    user_id = copy.parent.stat().st_uid
+    with tempfile.TemporaryDirectory(dir=copy.parent.parent) as private_dir:
+        try:
+            taken = copy.rename(Path(private_dir, copy.name))
+        except FileNotFoundError:
+            return False
+        status = taken.lstat()
+        if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1 or status.st_uid != user_id:
+            return False
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(taken, target)
+    return True
 
 
 def is_plain_file(data: Path, name: str) -> bool:

@@ -32,7 +32,7 @@ def fetch_log(task: FetchLog) -> None:
     name, service_dir = task.service, ROOT.service(task.service)
     data_dir = service_dir / "data" / DATA_SUBDIRECTORY
     owner = databases.create_program_runner(
-        name, databases.find_package(name), data_dir, DiskGuard()
+        name, databases.find_package(name), data_dir.parent, DiskGuard()
     )
     standby = owner.with_directory(data_dir, PGPORT=str(task.port), **CONNECTION_ENV)
     repository = open_log_repository(open_data_set(task), get_place(task))
