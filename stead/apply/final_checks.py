@@ -8,20 +8,18 @@ An *unmet* requirement has either failed, as an unhealthy service has, or could 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
 from stead.apply.external_status_checks import NO_VERDICT, add_visits, lacks_verdict
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
+from stead.hosts.operator_confirmation import RingHost, await_confirmation
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.plan.certificates import needs_certificates
 from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.cli.console import warn
-from steadlib.errors import ErrorCode, ServiceError, UnavailableError
-from steadlib.listing import summarize_names
-from steadlib.polling import poll_until
+from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
 from supervisor.fleet.core.status_types import Problem
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
@@ -31,8 +29,6 @@ from supervisor.model.messages.lock import GetLock
 
 # The error names the first problems, and `stead status` has the rest.
 PROBLEMS_MAX: Final = 3
-OPERATORS_WAIT_S: Final = 30.0  # A list normally reaches every host within a second.
-POLL_S: Final = 1.0
 
 
 def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
@@ -65,21 +61,17 @@ def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
 
 def await_operators(ring: Ring) -> None:
     """Raise UnavailableError unless the hosts confirm the ring's operators in time."""
-    for _ in poll_until(time.monotonic() + OPERATORS_WAIT_S, POLL_S):
+
+    def fetch_unconfirmed() -> list[RingHost]:
         state = ring.fetch_state()
-        hosts = list_unconfirmed_hosts(ring.send(GetLock()), state.fleet.declaration, state)
-        if not any(host.is_reachable for host in hosts):
-            break
-    if hosts:
-        raise UnavailableError(
-            summarize_names([host.label for host in hosts]),
-            "did not confirm the operators, and may still admit a removed one; the rest of the "
-            "file is applied",
-            next="start an unreachable host, or remove it with stead host remove HOST, and apply "
-            "the file again; for any other, see stead ring operators",
-            error_code=ErrorCode.CHANGE_UNCONFIRMED,
-            hosts=[host.name for host in hosts],
-        )
+        return list_unconfirmed_hosts(ring.send(GetLock()), state.fleet.declaration, state)
+
+    await_confirmation(
+        fetch_unconfirmed,
+        outcome="the rest of the file is applied",
+        next_step="start an unreachable host, or remove it with stead host remove HOST, and apply "
+        "the file again; for any other, see stead ring operators",
+    )
 
 
 def _list_unmet(status: FleetStatus) -> list[Problem]:

@@ -96,7 +96,7 @@ def restore_project(
             application.await_ready(hosts)
         isolation.convert_servers(hosts, context.builder)
     finish_deployment(hosts, context.checkout, context.request)
-    operators.lock_new_ring(hosts, checkout)
+    lock_error = operators.lock_new_ring(hosts, checkout)
     states.record_state(hosts, "restore", deployment)
     web.await_domains(hosts)
     result = build_result(hosts, deployment, [])
@@ -107,7 +107,11 @@ def restore_project(
     # `stead up` imports this module, and needs the status checks only at its end.
     from stead.project.health.confirmation import confirm_deployment
 
-    return replace(result, addresses=confirm_deployment(hosts, deployment.release))
+    if lock_error is not None:
+        raise lock_error
+    addresses = confirm_deployment(hosts, deployment.release)
+    operators.await_operators(hosts, operators.RESTORED)
+    return replace(result, addresses=addresses)
 
 
 def require_own_settings(hosts: Hosts) -> None:

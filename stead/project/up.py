@@ -178,6 +178,7 @@ def deploy_once(
         from stead.project.health.confirmation import confirm_deployment
 
         addresses = confirm_deployment(hosts, deployment.release)
+        operators.await_operators(hosts, "the project is deployed")
         unsaved = image_data.find_unsaved(hosts) if request.should_build else None
         return build_result(hosts, deployment, addresses), unsaved
 

@@ -4,25 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
 from msgspec.structs import replace
 
 from stead import clones
 from stead.hosts.confirmation import confirm_plan
+from stead.hosts.operator_confirmation import RingHost, await_confirmation, select_unconfirmed
 from stead.hosts.ring_settings import list_operator_changes
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import private_network, tls_keys
 from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
 from supervisor.features.projects.record import Deployment
 from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
+from supervisor.model.messages.ring import ListMembers
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.ring.lock.client import KEY_VARIABLE, has_key
 from supervisor.ring.lock.replacement import replace_operators
+
+RESTORED: Final = "the restore is complete, so do not repeat it"
 
 
 def read_lock(hosts: Hosts) -> tuple[LockStatus, Host] | None:
@@ -119,19 +124,54 @@ def apply_operators(hosts: Hosts, checkout: Deployment, *, force: bool) -> None:
     hosts.update_record(operators_source=checkout)
     names = ", ".join(operator.name for operator in status.operators)
     say(f"the ring is locked for {names}" if status.locked else "the ring is unlocked")
-    if status.unconfirmed:
-        warn(f"{', '.join(status.unconfirmed)} did not confirm the operators yet")
 
 
-def lock_new_ring(hosts: Hosts, checkout: Deployment) -> None:
-    """Lock the ring that a restore has formed. A restore leaves an existing ring's lock alone."""
-    if hosts.project.operators is None or hosts.configured[0].send(GetLock()).list_id is not None:
+def await_operators(hosts: Hosts, outcome: str) -> None:
+    """Raise UnavailableError unless the hosts confirm the ring's operators in time.
+
+    This does not depend on a change, because an earlier command may have made that.
+    """
+    if hosts.project.operators is None:
         return
+    contact, listed_ids = hosts.configured[0], {host.member_id for host in hosts.configured}
+
+    def fetch_unconfirmed() -> list[RingHost]:
+        hosts.snapshots.clear()
+        members = (
+            RingHost(
+                name=row.name,
+                label=row.name,
+                member_id=row.member,
+                is_reachable=row.health in ("alive", "suspect"),
+            )
+            for row in contact.send(ListMembers()).rows
+        )
+        return select_unconfirmed(contact.send(GetLock()), members, listed_ids)
+
+    await_confirmation(
+        fetch_unconfirmed,
+        outcome=outcome,
+        next_step="see stead ring operators on one of the hosts, and then run "
+        f"{hosts.project.format_command('up')}",
+    )
+
+
+def lock_new_ring(hosts: Hosts, checkout: Deployment) -> SteadError | None:
+    """Lock the ring that a restore has formed. A restore leaves an existing ring's lock alone.
+
+    Return any error, so that the restore can be completed first, and need not be repeated.
+    """
+    if hosts.project.operators is None or hosts.configured[0].send(GetLock()).list_id is not None:
+        return None
     try:
         apply_operators(hosts, checkout, force=False)
-    except SteadError as error:  # The data is restored, so the command must not be repeated.
-        next_step = f"as an administrator, run {hosts.project.format_command('up')}"
-        warn(f"the ring of the new hosts is not locked: {error}; next: {next_step}")
+    except SteadError as error:
+        return ConflictError(
+            "the ring of the new hosts",
+            f"is not locked: {error}; {RESTORED}",
+            next=f"as an administrator, run {hosts.project.format_command('up')}",
+        )
+    return None
 
 
 def reject_outdated_checkout(hosts: Hosts, checkout: Deployment) -> None:

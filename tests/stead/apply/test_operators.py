@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from hart.toml import dumps
 from stead.apply import final_checks
+from stead.hosts import operator_confirmation
 from stead.plan.ring_state import RingState
 from steadlib.errors import EXIT_DIFFERS, UnavailableError
 from supervisor.fleet.core.declaration import Declaration
@@ -79,10 +80,10 @@ def build_ring(*replies, former_hosts=()):
 
 
 def test_a_reachable_host_is_awaited_for_a_limited_time(monkeypatch):
-    monkeypatch.setattr(final_checks, "POLL_S", 0)
+    monkeypatch.setattr(operator_confirmation, "POLL_S", 0)
     final_checks.await_operators(build_ring(True, True, False))
 
-    monkeypatch.setattr(final_checks, "OPERATORS_WAIT_S", 0)
+    monkeypatch.setattr(operator_confirmation, "WAIT_S", 0)
     with raises_error("change_unconfirmed", hosts=["h2"]):
         final_checks.await_operators(build_ring(True))
 
