@@ -40,6 +40,7 @@ class Store(Struct, frozen=True, kw_only=True):
     catalog: Catalog
     repository_id: str = ""  # Only a directory has one.
     names: tuple[FormerName, ...] = ()  # Those in its last backup, if they were asked for.
+    fleet_services: tuple[str, ...] = ()  # The services at the time of that backup.
 
 
 class Search(Struct, frozen=True, kw_only=True):

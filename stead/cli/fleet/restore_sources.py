@@ -442,10 +442,15 @@ class _Sources:
 def find_proven_names(fleet: FleetFile, stores: Sequence[Store]) -> tuple[FormerName, ...]:
     """Return the names and periods of a service's data, if its last backup agrees with the file.
 
-    Otherwise, that backup may be one of another service that had the name, or of another host.
+    Otherwise, that backup may be one of another service that had the name, or of another host. A
+    service that is newer than the backup may be that other service under a new name, which the file
+    no longer shows once its `data-from` is deleted.
     """
     store = next((item for item in stores if item.source.service in fleet.services), None)
     if store is None:
+        return ()
+    services_at_backup = store.fleet_services or (store.source.service,)
+    if not fleet.services.keys() <= set(services_at_backup):
         return ()
     data = fleet.services[store.source.service].data
     is_rename_saved = not data.source or any(name.name == data.source for name in store.names[1:])

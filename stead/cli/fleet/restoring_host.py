@@ -58,6 +58,7 @@ class RestoringHost:
             source=source,
             catalog=contents.catalog,
             names=contents.names,
+            fleet_services=contents.fleet_services,
         )
 
     def identify(self, source: BackupSource) -> str:

@@ -29,6 +29,7 @@ class ServiceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     choices: ServiceChoices = ServiceChoices()
     former_names: tuple[FormerName, ...] = ()
     named_at: float = 0.0
+    fleet_services: tuple[str, ...] = ()  # All services of the fleet, or none if that is unknown.
 
 
 def collect_record(declaration: Declaration, service: str, release: str) -> ServiceRecord:
@@ -48,4 +49,5 @@ def collect_record(declaration: Declaration, service: str, release: str) -> Serv
         choices=declaration.choices.get(service, ServiceChoices()),
         former_names=tuple(declaration.data.get(service, DeclaredData()).list_former_names()),
         named_at=declaration.data.get(service, DeclaredData()).named_at,
+        fleet_services=tuple(sorted(declaration.services)),
     )

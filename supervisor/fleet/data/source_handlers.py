@@ -126,24 +126,26 @@ async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> S
         needs_key = not is_directory or (has_made_backups and bool(config))
         return SourceContents(repository_id=repository_id, needs_key=needs_key)
     catalog = await run_task(host, ListBackups(service=name, source=source))
-    names = await _read_names(host, source, catalog) if request.reads_names else ()
-    return SourceContents(catalog=catalog, repository_id=repository_id, names=names)
+    contents = SourceContents(catalog=catalog, repository_id=repository_id)
+    if request.reads_names and (record := await _read_record(host, source, catalog)) is not None:
+        names = (FormerName(source.service, since=record.named_at), *record.former_names)
+        return replace(contents, names=names, fleet_services=record.fleet_services)
+    return contents
 
 
-async def _read_names(host: Host, source: BackupSource, catalog: Catalog) -> tuple[FormerName, ...]:
-    """Return the names in the last backup, or none if that cannot be read."""
+async def _read_record(host: Host, source: BackupSource, catalog: Catalog) -> ServiceRecord | None:
+    """Return the record in the last backup, or None if that cannot be read."""
     if not catalog.backups or source.transfer or source.place == HOST_PLACE:
-        return ()
+        return None
     location = Location(place=source.place, key=source.key, access=source.access or "{}")
     task = ReadNewestBackup(service=source.service, location=location, dry_run=True)
     try:
         newest = await run_task(host, task)
     except NotFoundError, UnavailableError:
-        return ()
+        return None
     if newest is None or newest.at < max(row.at for row in catalog.backups):
-        return ()
-    record = from_plain(newest.group.record, ServiceRecord, thing="the record of a backup")
-    return FormerName(source.service, since=record.named_at), *record.former_names
+        return None
+    return from_plain(newest.group.record, ServiceRecord, thing="the record of a backup")
 
 
 @handler()

@@ -63,12 +63,14 @@ class SourceContents(Struct, frozen=True, kw_only=True):
     """What a host finds in a source. With `needs_key`, it has backups that it cannot open.
 
     `names` are those that the last backup records for its data, the present one first.
+    `fleet_services` are the services that the fleet had when it made that backup.
     """
 
     catalog: Catalog = Catalog()
     repository_id: str = ""  # It is the same on all hosts that share a directory.
     needs_key: bool = False
     names: tuple[FormerName, ...] = ()
+    fleet_services: tuple[str, ...] = ()
 
 
 class ListSource(Request[SourceContents], tag="data source", kw_only=True):

@@ -38,6 +38,7 @@ def build_lock(unconfirmed):
     )
 
 
+@pytest.mark.long
 def test_up_fails_until_a_host_confirms_although_it_changes_no_operator(
     ring, tmp_path, monkeypatch
 ):

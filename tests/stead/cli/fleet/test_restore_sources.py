@@ -18,6 +18,7 @@ from stead.files.fleet_file import parse_fleet_file
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, FormerName
+from supervisor.fleet.core.service_backup_record import collect_record
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.tasks import BackupRow, BackupSource, Catalog
 
@@ -30,7 +31,8 @@ class StagingRing:
 
     client = None
 
-    def __init__(self, repository_id="", names=(), **catalogs):
+    def __init__(self, repository_id="", names=(), services=(), **catalogs):
+        self._services = services  # Those that production had at the time of its backups.
         self._names = names  # Those that the last backup of the first one records.
         self._repository_id, self._catalogs, self.sources = repository_id, catalogs, []
 
@@ -45,6 +47,7 @@ class StagingRing:
             catalog=limit_catalog(catalog, name),
             repository_id=self._repository_id,
             names=self._names if has_names else (),
+            fleet_services=self._services,
         )
 
 
@@ -147,6 +150,36 @@ def test_a_location_that_does_not_prove_whose_data_it_has_needs_an_id(monkeypatc
     )
     source = build_sources(ring, backup_id="00000001")._open_environment(read_renamed_production())
     assert source.service == "a"
+
+
+def search_reused_name(monkeypatch, services_at_backup):
+    """Search for `a` in a file that has `a` and `b`, and no `data-from`."""
+    monkeypatch.setattr(restore_sources.routing, "get_selector", lambda: Selector.parse("staging"))
+    document = {
+        "fleet": {"name": "production", "backup-to": "/var/backups"},
+        "hosts": {"p1": ["db"]},
+        "service": {name: {"ident": "t/db", "roles": ["db"]} for name in "ab"},
+    }
+    record = collect_record(Declaration(services=dict.fromkeys(services_at_backup)), "a", "")
+    ring = StagingRing("same", (FormerName("a"),), record.fleet_services, a=build_catalog(1))
+    production = parse_fleet_file(document, "fleet.toml")
+    return build_sources(ring)._search_location(production, UnavailableError("p1", "is down"))
+
+
+@pytest.mark.parametrize("services_at_backup", ["a", "ac", "b", ""])
+def test_a_backup_from_before_a_possible_rename_needs_an_id(monkeypatch, services_at_backup):
+    """`a` may have become `b`, and a new service may have taken the name. With "b", it has."""
+    with pytest.raises(ConflictError) as caught:
+        search_reused_name(monkeypatch, services_at_backup)
+
+    assert [row["id"] for row in caught.value.data["backups"]] == ["00000001"]
+
+
+@pytest.mark.parametrize("services_at_backup", ["ab", "abc"])
+def test_a_backup_that_knows_all_services_is_proof(monkeypatch, services_at_backup):
+    search = search_reused_name(monkeypatch, services_at_backup)
+
+    assert [store.catalog for store in search.stores] == [build_catalog(1)]
 
 
 def test_a_host_without_an_unreachable_environments_directory_gets_no_key():
