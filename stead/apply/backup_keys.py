@@ -43,7 +43,7 @@ def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
     return list(dict.fromkeys(stored))
 
 
-def refuse_unkept_key(fleet: FleetFile) -> None:
+def refuse_if_new_key_would_be_lost(fleet: FleetFile) -> None:
     """Raise an error if a key that is generated now could be lost without the backups."""
     is_folder = BackupPlace.parse(fleet.backups.place).kind == "folder"
     is_beside_backups = is_folder and LOCAL_HOST in fleet.hosts

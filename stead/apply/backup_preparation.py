@@ -169,7 +169,7 @@ class BackupPreparation:
     def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
-            backup_keys.refuse_unkept_key(self._fleet)
+            backup_keys.refuse_if_new_key_would_be_lost(self._fleet)
         *preferred, last = candidates or [generate_key()]
         for key in preferred:
             try:

@@ -131,10 +131,10 @@ class Executor:
             case plan_steps.ShareCertificate():
                 self._ring.send_to(step.member_id, step.request)
             case plan_steps.SetCertificateAuthority():
-                self._ring.choose_authority(step.member_id, step.choice)
+                self._ring.choose_certificate_authority(step.member_id, step.choice)
             case plan_steps.StageCertificateAuthority():
                 try:
-                    self._ring.choose_authority(step.member_id, step.choice)
+                    self._ring.choose_certificate_authority(step.member_id, step.choice)
                 except UnavailableError as error:
                     error.next = "check DNS, port 80 and certificates in [fleet]"
                     raise

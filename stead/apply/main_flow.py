@@ -56,7 +56,7 @@ def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> 
     try:
         return apply_once(target, fleet, options)
     except ServiceError:
-        builds_sources = not (options.dry_run or options.may_undo or options.builds.promotion)
+        builds_sources = not (options.dry_run or options.is_rollback or options.builds.promotion)
         if not (builds_sources and add_missing_volumes(target.ring, fleet)):
             raise
     builds = replace(options.builds, rebuilt=(), refreshes=False)

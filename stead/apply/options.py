@@ -22,6 +22,6 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     clone: Clone | None = None  # None if the file is not in Git.
     builds: BuildOptions = BuildOptions()
     restore: RestorePlan | None = None  # The data that is restored together with the revision.
-    may_undo: bool = False  # Whether the user has asked for an older commit, as in a rollback.
+    is_rollback: bool = False  # The user has asked for an older revision, so none is outdated.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
-    is_fleet_locked: bool = False  # Whether the caller holds the fleet's lock.
+    holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.

@@ -64,7 +64,7 @@ class Clone(Struct, frozen=True):
             )
         )
 
-    def plan_undo(
+    def describe_reverted_changes(
         self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
     ) -> list[PlanLine]:
         """Return the lines that confirm what applying this clone would undo."""

@@ -7,7 +7,7 @@ depends on its package. plan/planner.py then chooses the steps.
 
 A *verdict* is a host's report on one group, which it has checked against its package. The *layout*
 says which hosts run which services, and the *declaration* is the file as the ring stores it.
-`written` is the file before any additions, and `options.may_undo` is set for a rollback.
+`written` is the file before any additions.
 """
 
 from __future__ import annotations
@@ -74,9 +74,9 @@ def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> Bu
     ring_checks.check_scope(written, state)
     if any(ring_checks.find_reference_errors(written, state)):
         # This raises one error that also lists the file's other mistakes.
-        review_file(written, state, target.setup, is_rollback=options.may_undo)
+        review_file(written, state, target.setup, is_rollback=options.is_rollback)
     projects = fetch_projects(target.ring, written, state, is_dry_run=options.dry_run)
-    if not options.may_undo:
+    if not options.is_rollback:
         check_projects(written, projects)
     fleet = choose_versions(prepare_backups(target, written, state, options), state)
     releases = find_releases(target, fleet, state, options)
@@ -141,7 +141,7 @@ def find_releases(
     )
     finder.prepare_plans()
     if finder.has_new_sources():  # A mistake in the file must not wait for a build.
-        review_file(fleet, state, target.setup, is_rollback=options.may_undo)
+        review_file(fleet, state, target.setup, is_rollback=options.is_rollback)
     elif builds.rebuilt or builds.refreshes:
         review_structure(fleet, state, target.setup)
     return finder.run()
@@ -179,16 +179,16 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
         wait_s=options.wait_s,
         retry=options.retry,
         risks=completion.risks,
-        is_rollback=options.may_undo,
+        is_rollback=options.is_rollback,
     )
     plan = build_plan(inputs)
-    if not options.may_undo and not plan.obstacles:  # A rollback has no --rotate.
+    if not options.is_rollback and not plan.obstacles:  # A rollback has no --rotate.
         refuse_all(find_ignored_values(ring, plan.secrets, is_dry_run=options.dry_run))
     # An obstacle is an error that keeps the plan from running. A dry run only shows it.
     obstacles = map(with_next, plan.obstacles if options.dry_run else ())  # A real run is refused.
     return replace(
         plan,
-        undo_lines=tuple(plan_undo(plan, options)),
+        undo_lines=tuple(describe_reverted_changes(plan, options)),
         notes=(
             *releases.notes,
             *completion.notes,
@@ -207,7 +207,7 @@ def complete_fleet(
     fleet, state = built.fleet, built.state
     origin_keys = list_origin_keys(fleet, built.releases.records)
     needs = fetch_needs(target.ring, fleet, layout, state, origin_keys)
-    completion = complete_file(fleet, layout, state, needs, is_rollback=options.may_undo)
+    completion = complete_file(fleet, layout, state, needs, is_rollback=options.is_rollback)
     if failures := list(filter(None, (completion.failure, fleet.missing_key))):
         refuse_all([*completion.refusals, *failures])
     if target.setup.stack is not None:  # Only now is it known which packages store data.
@@ -238,7 +238,9 @@ def check_declaration(
     )
     own_verdicts = {group: verdicts[group] for group in drafts}
     invalid_groups = ring_checks.find_invalid_groups(fleet, drafts, verdicts)
-    mistakes = find_mistakes(fleet, declaration, state, own_verdicts, is_rollback=options.may_undo)
+    mistakes = find_mistakes(
+        fleet, declaration, state, own_verdicts, is_rollback=options.is_rollback
+    )
     refuse_all([*invalid_groups, *mistakes, *completion.refusals])
     return verdicts
 
@@ -272,16 +274,16 @@ def read_logins(
     return LoginInputs(unlinked_hosts=tuple(unlinked), may_expel=options.expels_hosts)
 
 
-def plan_undo(plan: FleetPlan, options: ApplyOptions) -> list[PlanLine]:
+def describe_reverted_changes(plan: FleetPlan, options: ApplyOptions) -> list[PlanLine]:
     """Return the lines that confirm what this apply would undo, because the clone is outdated."""
-    if options.clone is None or options.may_undo or not plan.list_lines():
+    if options.clone is None or options.is_rollback or not plan.list_lines():
         return []
     fleet, services = plan.state.fleet, plan.publication.declaration.services
     keeps_releases = all(
         name not in services or str(services[name].parse().ident) == release
         for name, release in fleet.declaration.list_built_releases().items()
     )
-    return options.clone.plan_undo(fleet.history, keeps_releases=keeps_releases)
+    return options.clone.describe_reverted_changes(fleet.history, keeps_releases=keeps_releases)
 
 
 def plan_new_ring(
@@ -303,7 +305,7 @@ def plan_new_ring(
     if may_exist:
         review_structure(fleet, state, setup)
     else:
-        review_file(fleet, state, setup, is_rollback=options.may_undo)
+        review_file(fleet, state, setup, is_rollback=options.is_rollback)
     declaration = declare_as_written(fleet, state, setup)
     builds = [PlanLine("build", name, f"plan: {plan.text}") for name, plan in fleet.plans.items()]
     if (promotion := options.builds.promotion) is not None:

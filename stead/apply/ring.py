@@ -50,7 +50,7 @@ class Ring:
         client = self.client if member_id == self.member_id else self.client.on(member_id)
         sending.send_through(client, request, part=on_part)
 
-    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+    def choose_certificate_authority(self, member_id: str, choice: ChooseAuthority) -> None:
         """Create the account of a certificate authority, and have a particular host store it."""
         from stead.hosts.certificates import build_authority_request  # This import is slow.
 

@@ -169,12 +169,13 @@ def chown_tree(directory: Path, account: Account) -> None:
     The user can replace the entries of a directory that it owns with links. Each entry is therefore
     reached through its parent's descriptor, and a directory is handed over after its contents.
     """
-    if not (user := account.owner):
+    if not account.owner:
         return
+    uid, gid = account.owner
 
     def hand_over(name: str | Path, parent: int | None) -> None:
         status = os.lstat(name, dir_fd=parent)
-        owner = transfer_owner((status.st_uid, status.st_gid), user)
+        owner = transfer_owner((status.st_uid, status.st_gid), (uid, gid))
         os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
 
     def fail(error: OSError) -> None:

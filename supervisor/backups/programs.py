@@ -109,8 +109,8 @@ class ProgramRunner:
     """A runner for the programs in a service's package.
 
     The programs run in `directory` as the service's user. That user may be unable to reach it, so
-    they enter it as root. Below `top_directory`, the user can plant links, so they enter the rest of
-    the path as the user.
+    they enter it as root. Below `top_directory`, the user can plant links, so they enter the rest
+    of the path as the user.
     """
 
     service: str

@@ -79,7 +79,7 @@ def connect(text: str) -> Iterator[RebootedHosts]:
             last_label=members[0].label,
             status_command="stead fleet status",
             reboot_command="stead host reboot",
-            lock=partial(connections.lock, connections.entries, "host reboot"),
+            lock=partial(connections.acquire_both_mutexes, connections.entries, "host reboot"),
             select_jobs=partial(select_jobs, members),
             are_links_up=partial(are_links_up, connections.read_state(connections.entries[0])),
         )

@@ -78,7 +78,7 @@ def remove_host(
         text = delete_value(text, (*table[:-1], "fleet", "addresses", label), thing=file)
     fleet = parse_fleet_file(loads(text, thing=file), file, present.environment)
     with Connections(fleet, former_entries=entries) as connections:
-        connections.lock_fleet([*fleet.ssh_hosts, *entries], "host remove")
+        connections.acquire_fleet_mutex([*fleet.ssh_hosts, *entries], "host remove")
         state = fetch_fleet_state(fleet)
         surveys = teardown.survey_hosts(connections, entries)
         refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
@@ -96,7 +96,7 @@ def remove_host(
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
-        connections.lock(surveys, "host remove")
+        connections.acquire_both_mutexes(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
         expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
         failures = [connections.failures[key] for key in entries if key in connections.failures]
@@ -176,7 +176,7 @@ def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: 
         wait_s=FLEET_WAIT_S,
         clone=clone,
         expels_hosts=False,
-        is_fleet_locked=True,
+        holds_fleet_mutex=True,
         builds=BuildOptions(pinned=state.declaration.list_built_releases()),
     )
     with redirect_stdout(sys.stderr):  # The command prints only its own result.

@@ -183,6 +183,6 @@ def prepare_return(
         clone=Clone(present.path, replace(target.checkout, by=user_name)),
         builds=BuildOptions(pinned=target.releases),
         earlier_secrets=list_earlier_secrets(state.history, target),
-        may_undo=True,
+        is_rollback=True,
     )
     return fleet, options

@@ -101,7 +101,7 @@ def stop_ssh_hosts(
     fleet: FleetFile, wait_s: float, kills: KillReport, *, purge: bool, yes: bool
 ) -> list[str]:
     with Connections(fleet) as connections:
-        connections.lock_fleet(fleet.ssh_hosts, "down")
+        connections.acquire_fleet_mutex(fleet.ssh_hosts, "down")
         surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
         others = list_other_members(
             connections, [key for key in surveys if surveys[key].runs_supervisor]
@@ -112,7 +112,7 @@ def stop_ssh_hosts(
         jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = teardown.describe(connections, surveys, purge=purge)
         confirm_plan([*running_jobs.plan(jobs), *plan], yes=yes, notes=notes)
-        connections.lock(surveys, "down")
+        connections.acquire_both_mutexes(surveys, "down")
         running_jobs.finish(jobs)
         teardown.stop_clients(jobs.services.keys(), may_interrupt=not wait_s)
         teardown.stop_hosts(connections, list(surveys), purge=purge, kills=kills)

@@ -83,7 +83,7 @@ def apply_through(
 ) -> int:
     """Apply a file to the ring of the instances, and return the exit code. This is step 3."""
     if not options.dry_run:
-        connections.lock([connections.contact], "apply")
+        connections.acquire_both_mutexes([connections.contact], "apply")
     machines = BuildMachines(
         fleet=fleet,
         cleanup=connections,
@@ -176,7 +176,7 @@ class StackApply:
             )
             connections = self._logins.enter_context(login)
             if not self._options.dry_run:
-                connections.lock_fleet([connections.contact], "apply")
+                connections.acquire_fleet_mutex([connections.contact], "apply")
             state = connections.read_state(connections.contact)
         except SteadError as error:
             if is_denied_by_aws(error):
@@ -195,7 +195,7 @@ class StackApply:
             may_exist = self._stacks.hosts is not None
             lines_of_new_ring = plan_new_ring(fleet, self._options, may_exist=may_exist)
             return [] if may_exist else lines_of_new_ring
-        review_file(fleet, state, HostSetup(), is_rollback=self._options.may_undo)
+        review_file(fleet, state, HostSetup(), is_rollback=self._options.is_rollback)
         return []
 
     def _find_outdated(self, state: RingState | None) -> dict[str, list[str]]:
@@ -256,9 +256,9 @@ class StackApply:
         planned += [
             stack_lines.describe_replacement(self._settings, *item) for item in outdated.items()
         ]
-        if planned and state is not None and options.clone is not None and not options.may_undo:
+        if planned and state is not None and options.clone is not None and not options.is_rollback:
             # An outdated clone must not take away the instances that a later commit has added.
-            planned[:0] = options.clone.plan_undo(state.fleet.history)
+            planned[:0] = options.clone.describe_reverted_changes(state.fleet.history)
         is_shown_later = options.dry_run and state is None
         if planned and not options.as_json and not is_shown_later:
             say(f"plan for {self._account}")

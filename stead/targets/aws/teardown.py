@@ -89,7 +89,9 @@ def find_jobs(
     """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
         connections = logins.enter_context(instance_lifecycle.connect(account, fleet))
-        connections.lock_fleet([connections.contact], "down")  # No apply may run meanwhile.
+        connections.acquire_fleet_mutex(
+            [connections.contact], "down"
+        )  # No apply may run meanwhile.
         return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
         raise UnavailableError(

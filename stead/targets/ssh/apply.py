@@ -4,13 +4,16 @@ The setup installs or upgrades Stead, joins the hosts into one ring, and starts 
 skipped if the fleet is *settled*, which means that the ring shows that no host needs any of it. The
 *contact* is the host that receives the requests for the whole ring. A host on which the setup fails
 is left out, and the file is applied to the others.
+
+Two mutexes keep concurrent commands apart. The *fleet's mutex* keeps out other commands for this
+fleet, and a host's own mutex also keeps out projects. Neither is the ring's lock for operators.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stead.apply.backup_keys import list_available_keys, refuse_unkept_key
+from stead.apply.backup_keys import list_available_keys, refuse_if_new_key_would_be_lost
 from stead.apply.confirmation import confirm
 from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
@@ -60,8 +63,12 @@ class SshRing(Ring):
                 connections.former_members[host.member_id] = key
         return state
 
-    def choose_authority(self, member_id: str, choice: ChooseAuthority) -> None:
-        """Have the host create the account, so that its key never reaches this machine."""
+    def choose_certificate_authority(self, member_id: str, choice: ChooseAuthority) -> None:
+        """Set the authority that issues the sites' TLS certificates, such as Let's Encrypt.
+
+        The host creates the fleet's ACME account or internal CA, so that its private key never
+        reaches this machine.
+        """
         connections = self._connections
         connections.open_member(connections.find_entry(member_id)).call(choice)
 
@@ -71,14 +78,21 @@ class SshRing(Ring):
         return member_id in self._member_ids or member_id in self._connections.former_members
 
 
-def apply_over_ssh(fleet: FleetFile, options: ApplyOptions, key_copy: RingKeyCopy | None) -> int:
-    """Apply a file, and return the exit code. Only a fleet with AWS roles has a `key_copy`."""
+def apply_over_ssh(
+    fleet: FleetFile, options: ApplyOptions, store_ring_key: RingKeyCopy | None
+) -> int:
+    """Apply a file, and return the exit code.
+
+    Expelling a host replaces the ring key. `store_ring_key` then saves the new one where new AWS
+    instances read it to join the ring. It is None for a fleet without AWS roles.
+    """
     with Connections(fleet) as connections:
         setup, lines = Setup(connections, assume_yes=options.yes), list[PlanLine]()
-        connections.is_fleet_locked = options.is_fleet_locked
+        connections.holds_fleet_mutex = options.holds_fleet_mutex
         if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
+            # No host is set up, and every apply uses the file's first host, so its mutexes suffice.
             if not options.dry_run:
-                connections.lock([connections.contact], "apply")
+                connections.acquire_both_mutexes([connections.contact], "apply")
         else:
             lines = set_up_hosts(setup, options)
             if not connections.contact:  # This dry run has no supervisor to ask.
@@ -105,7 +119,7 @@ def apply_over_ssh(fleet: FleetFile, options: ApplyOptions, key_copy: RingKeyCop
             own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
             hosts=SshHosts(connections),
         )
-        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, key_copy)
+        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, store_ring_key)
         target = Target(ring=ring, setup=result, machines=machines, logins=logins)
         return apply_to_target(target, fleet, options)
 
@@ -115,7 +129,9 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
     fleet = setup.fleet
     if not options.dry_run:
         setup.connections.try_each(setup.connections.log_in)
-        setup.connections.lock_fleet(setup.connections.usable, "apply")
+        # The setup may change any host. It takes their own mutexes only after the installation,
+        # which ends the agents that would hold them, and must not keep projects waiting.
+        setup.connections.acquire_fleet_mutex(setup.connections.usable, "apply")
     setup.survey()
     state = read_ring(setup)
     setup.place_depot(state.fleet if state else None)
@@ -134,24 +150,26 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
     hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
     if setup.is_new_ring:
         plan_new_ring(fleet, options, hostnames)
+        # A new fleet generates its backup key on this machine, which a CI job would discard.
         if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
-            refuse_unkept_key(fleet)
+            refuse_if_new_key_would_be_lost(fleet)
         lines[:0] = setup.plan_replacement()
     elif state is not None and state.fleet.revision:
-        review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.may_undo)
+        review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.is_rollback)
     if options.dry_run:
         if members := setup.list_members():
             setup.choose_contact(members)
         return lines
-    undo_lines = []
-    if lines and state is not None and options.clone is not None and not options.may_undo:
+    reverted_changes = []
+    if lines and state is not None and options.clone is not None and not options.is_rollback:
         # An outdated clone must not give the ring key to a host that has been retired since.
-        undo_lines = options.clone.plan_undo(state.fleet.history)
+        # The user therefore confirms the deployed changes that this Git clone lacks.
+        reverted_changes = options.clone.describe_reverted_changes(state.fleet.history)
     if lines and not options.as_json:
         say(f"setting up the hosts of the fleet {fleet.name}")
-        show_plan_lines([*undo_lines, *lines])
+        show_plan_lines([*reverted_changes, *lines])
     if not options.yes:
-        confirm([*undo_lines, *lines], can_prompt=options.can_prompt)
+        confirm([*reverted_changes, *lines], can_prompt=options.can_prompt)
     setup.run()
     return lines
 

@@ -6,11 +6,11 @@ has left the file, but may still be needed, for example to pass on a secret.
 
 The hosts are those that the file lists as USER@HOST, or else the instances in `cloud`.
 
-A command that changes hosts takes two locks on each host that it uses, always in this order:
+A command that changes hosts takes two mutexes on each host that it uses, always in this order:
 
-1. The *fleet's lock* keeps out other commands for the fleet. It is taken before the command reads
+1. The *fleet's mutex* keeps out other commands for the fleet. It is taken before the command reads
    what it acts on, and is held until the command ends, also across an upgrade or a purge.
-2. The host's own lock also keeps out projects and `stead sup uninstall`. It ends with the agent.
+2. The host's own mutex also keeps out projects and `stead sup uninstall`. It ends with the agent.
 """
 
 from __future__ import annotations
@@ -91,9 +91,9 @@ class Connections(ExitStack):
         if cloud is not None:
             self._use_instances(cloud)
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
-        self.is_fleet_locked = False  # A caller that holds the fleet's lock itself may set this.
+        self.holds_fleet_mutex = False  # A caller that holds the fleet's mutex itself may set this.
         self._lock_holders: list[Agent] = []
-        self.callback(self.unlock_fleet)
+        self.callback(self.release_fleet_mutex)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
     def _use_instances(self, cloud: CloudHosts) -> None:
@@ -242,12 +242,12 @@ class Connections(ExitStack):
         facts = host.send(InspectRing(roles=tuple(self.fleet.aws_roles) if self.cloud else ()))
         return RingState.build(facts, host.send(GetFleet()))
 
-    def lock_fleet(self, entries: Collection[str], command: str) -> None:
-        """Take the fleet's lock on those of the hosts that can run an agent, unless it is held.
+    def acquire_fleet_mutex(self, entries: Collection[str], command: str) -> None:
+        """Take the fleet's mutex on those of the hosts that can run an agent, unless it is held.
 
         A separate agent holds it on each host, because the ordinary one is closed for an upgrade.
         """
-        if self.is_fleet_locked:
+        if self.holds_fleet_mutex:
             return
 
         def start_holder(entry: str) -> None:
@@ -256,25 +256,25 @@ class Connections(ExitStack):
 
         self.try_each(self.log_in, entries, is_quiet=True)
         map_concurrently(entries, start_holder)
-        # Two entries can name the same host, whose lock must not wait for itself.
+        # Two entries can name the same host, whose mutex must not wait for itself.
         holders = {holder.id: holder for holder in self._lock_holders}
         request = Lock(self._describe_owner(command), FLEET_LOCK_PATH)
         for _, holder in sorted(holders.items()):
             holder.call(request, told=holder.say)
-        self.is_fleet_locked = bool(holders)
+        self.holds_fleet_mutex = bool(holders)
 
-    def unlock_fleet(self) -> None:
-        """Release the fleet's lock, if these connections have taken it."""
+    def release_fleet_mutex(self) -> None:
+        """Release the fleet's mutex, if these connections have taken it."""
         if self._lock_holders:
             map_concurrently(self._lock_holders, Agent.close)
-            self._lock_holders, self.is_fleet_locked = [], False
+            self._lock_holders, self.holds_fleet_mutex = [], False
 
     def _describe_owner(self, command: str) -> str:
         return f"`stead {command}` by {get_deployer_name(self.fleet.directory)}"
 
-    def lock(self, entries: Collection[str], command: str) -> None:
-        """Take both locks until the command exits, in the order that all commands use."""
-        self.lock_fleet(entries, command)
+    def acquire_both_mutexes(self, entries: Collection[str], command: str) -> None:
+        """Take the fleet's mutex and the hosts' own until the command exits, in that order."""
+        self.acquire_fleet_mutex(entries, command)
         agents = map(self.open_agent, entries)
         hosts = sorted(agents, key=lambda host: host.id)
         for first, second in pairwise(hosts):

@@ -77,7 +77,7 @@ class FleetDatabases:
         reachable = self._list_entries()
         self._connections.try_each(self._connections.open_member, reachable)
         usable = [entry for entry in reachable if entry in self._connections.usable]
-        self._connections.lock(usable, command)
+        self._connections.acquire_both_mutexes(usable, command)
 
     def list_users(self, database: Database) -> list[str]:
         """Return the services that use a database, such as an application and its worker."""

@@ -4,7 +4,7 @@ plan/leaving_hosts.py decides which ones `stead apply` takes out. A host is name
 [hosts], such as `root@web1`, and in the ring by its member ID.
 
 The *contact* is the host that receives the requests for the whole ring. In a fleet with AWS roles,
-`key_copy` stores the ring key where new instances find it.
+`store_ring_key` stores the ring key where new instances find it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from supervisor.model.messages.ring import DepartRing
 
 
 def expel_idle_hosts(
-    connections: Connections, planned_ids: Collection[str], key_copy: RingKeyCopy | None
+    connections: Connections, planned_ids: Collection[str], store_ring_key: RingKeyCopy | None
 ) -> None:
     """Stop and expel those of the planned members that have unloaded their services by now."""
     state = connections.read_state(connections.contact)
@@ -42,7 +42,7 @@ def expel_idle_hosts(
     entries = _find_entries(connections, member_ids)
     surveys = teardown.survey_hosts(connections, list(entries.values()))
     teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
-    expel_members(connections, member_ids, key_copy)
+    expel_members(connections, member_ids, store_ring_key)
     stopped = {key for key, entry in entries.items() if entry not in connections.failures}
     if names := state.name_members(set(member_ids) - stopped):
         raise UnavailableError(
@@ -71,12 +71,12 @@ def _find_entries(connections: Connections, member_ids: Collection[str]) -> dict
     return entries
 
 
-def update_key_copy(connections: Connections, key_copy: RingKeyCopy | None) -> None:
+def update_key_copy(connections: Connections, store_ring_key: RingKeyCopy | None) -> None:
     """Store the ring key for new AWS instances. Before an expulsion, this tests the access."""
-    if key_copy is None:
+    if store_ring_key is None:
         return
     contact, survey = connections.open_contact(), connections.survey(connections.contact)
-    key_copy(
+    store_ring_key(
         connections.fleet,
         contact.call(ExportRingKey(connections.fleet.name)).decode(),
         known_keys=survey.known_ring_keys,
@@ -85,7 +85,7 @@ def update_key_copy(connections: Connections, key_copy: RingKeyCopy | None) -> N
 
 
 def expel_members(
-    connections: Connections, member_ids: Sequence[str], key_copy: RingKeyCopy | None
+    connections: Connections, member_ids: Sequence[str], store_ring_key: RingKeyCopy | None
 ) -> None:
     """Take members out of the ring, and replace the ring key and the depot's token."""
     if not member_ids:
@@ -96,7 +96,7 @@ def expel_members(
     # `stead ring expel` cannot make up for the later steps, so they also follow a failure.
     with ExitStack() as later_steps:
         later_steps.callback(_replace_depot_token, connections)
-        later_steps.callback(update_key_copy, connections, key_copy)
+        later_steps.callback(update_key_copy, connections, store_ring_key)
         _replace_ring_key(connections, member_ids)
 
 

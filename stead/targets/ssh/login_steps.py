@@ -1,7 +1,7 @@
 """Carry out the steps of a plan that need root logins to a fleet's SSH hosts.
 
 A host's *entry* is its line in [hosts], such as `root@web1`. To *link* hosts is to connect them
-with the private network's tunnels. `key_copy` stores the ring key where new AWS instances find it.
+with the private network's tunnels. `store_ring_key` saves the key for new AWS instances.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ class SshLogins:
     """The `HostLogins` of one apply. `member_ids` has the usable hosts, by their entries."""
 
     def __init__(
-        self, setup: Setup, member_ids: Mapping[str, str], key_copy: RingKeyCopy | None
+        self, setup: Setup, member_ids: Mapping[str, str], store_ring_key: RingKeyCopy | None
     ) -> None:
-        self._key_copy = key_copy
+        self._store_ring_key = store_ring_key
         self._connections, self._network = setup.connections, SshNetwork(setup, member_ids)
 
     def list_unlinked_hosts(self, state: RingState) -> list[str]:
@@ -41,8 +41,8 @@ class SshLogins:
             case plan_steps.ReportBrokenLink():
                 self._network.report_broken_link()
             case plan_steps.CopyRingKeyToCloud():
-                expulsion.update_key_copy(self._connections, self._key_copy)
+                expulsion.update_key_copy(self._connections, self._store_ring_key)
             case plan_steps.ExpelHosts():
-                expulsion.expel_idle_hosts(self._connections, step.member_ids, self._key_copy)
+                expulsion.expel_idle_hosts(self._connections, step.member_ids, self._store_ring_key)
             case _:
                 assert_never(step)

@@ -138,7 +138,7 @@ class Setup:
         connections = self.connections
         self._install()
         self.programs.install()  # Waiting for the compiler must not keep projects out.
-        connections.lock(connections.usable, "apply")
+        connections.acquire_both_mutexes(connections.usable, "apply")
         self.survey()  # Another operator may have created the ring meanwhile.
         self._share_ring_key()
         connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))

@@ -43,7 +43,7 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
     if contact in connections.failures:
         return None
     if not is_dry_run:
-        connections.lock_fleet([contact], "apply")
+        connections.acquire_fleet_mutex([contact], "apply")
     try:
         state = _read_state(setup, contact)
         members = _identify_members(
@@ -63,7 +63,7 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
     except SteadError:
         pass
     connections.close_agent(contact)  # It must not outlive an upgrade.
-    connections.unlock_fleet()  # The setup locks all hosts, in their order.
+    connections.release_fleet_mutex()  # The setup locks all hosts, in their order.
     return None
 
 

@@ -75,7 +75,7 @@ def test_a_submodule_is_outdated_until_it_has_the_recorded_commit(ann, tmp_path)
 
     def count_undo_steps(source, *, keeps_releases=False):
         clone = find_clone(str(ann.file)).with_sources([ann.directory.resolve() / source])
-        steps = clone.plan_undo(history, keeps_releases=keeps_releases)
+        steps = clone.describe_reverted_changes(history, keeps_releases=keeps_releases)
         return sum(step.is_removal for step in steps)
 
     assert count_undo_steps("app") == 0

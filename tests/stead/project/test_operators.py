@@ -81,6 +81,8 @@ def test_a_lost_host_that_is_not_listed_is_not_awaited():
 
 
 def test_a_restore_is_told_that_its_new_ring_is_not_locked(monkeypatch):
-    monkeypatch.setattr(operators, "apply_operators", Mock(side_effect=DeniedError("key", "is bad")))
+    monkeypatch.setattr(
+        operators, "apply_operators", Mock(side_effect=DeniedError("key", "is bad"))
+    )
 
     assert operators.lock_new_ring(build_hosts("alive", is_listed=True), Mock()) is not None

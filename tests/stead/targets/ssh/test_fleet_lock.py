@@ -1,4 +1,4 @@
-"""A command that changes hosts holds the fleet's lock until it ends."""
+"""A command that changes hosts holds the fleet's mutex until it ends."""
 
 from types import SimpleNamespace
 
@@ -51,8 +51,8 @@ def connect():
 
 def test_the_lock_is_taken_once_on_each_host_that_has_stead_in_one_order(held):
     with connect() as connections:
-        connections.lock_fleet(connections.entries, "apply")
-        connections.lock(["me@a", "me@b"], "apply")
+        connections.acquire_fleet_mutex(connections.entries, "apply")
+        connections.acquire_both_mutexes(["me@a", "me@b"], "apply")
         assert held == [(id_, path) for path in (FLEET_LOCK_PATH, LOCK_PATH) for id_ in "12"]
         assert not connections.failures
     assert not held
@@ -60,16 +60,16 @@ def test_the_lock_is_taken_once_on_each_host_that_has_stead_in_one_order(held):
 
 def test_the_lock_outlasts_the_agents_that_an_upgrade_replaces(held):
     with connect() as connections:
-        connections.lock(["me@a"], "apply")
+        connections.acquire_both_mutexes(["me@a"], "apply")
         connections.close_agent("me@a")
         assert held == [("2", FLEET_LOCK_PATH)]
 
 
 def test_an_apply_within_another_command_neither_waits_for_its_lock_nor_releases_it(held):
     with connect() as outer:
-        outer.lock_fleet(["me@a"], "host remove")
+        outer.acquire_fleet_mutex(["me@a"], "host remove")
         with connect() as inner:
-            inner.is_fleet_locked = True
-            inner.unlock_fleet()
-            inner.lock(["me@a"], "apply")
+            inner.holds_fleet_mutex = True
+            inner.release_fleet_mutex()
+            inner.acquire_both_mutexes(["me@a"], "apply")
         assert held == [("2", FLEET_LOCK_PATH)]
