@@ -89,9 +89,8 @@ def find_jobs(
     """Return the services of the instances, or raise an error if one cannot be asked."""
     try:
         connections = logins.enter_context(instance_lifecycle.connect(account, fleet))
-        connections.acquire_fleet_mutex(
-            [connections.contact], "down"
-        )  # No apply may run meanwhile.
+        # No apply may run meanwhile.
+        connections.acquire_fleet_mutex([connections.contact], "down")
         return select_jobs(connections, connections.usable, wait_s)
     except SteadError as error:
         raise UnavailableError(
