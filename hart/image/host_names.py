@@ -62,8 +62,13 @@ def render_bind_address(bind: str) -> tuple[str, str]:
     )
 
 
+def render_is_local(member: str) -> str:
+    """Return the condition by which a template tells that a member runs on its own host."""
+    return f"(eq {member}.sys.ip sys.ip)"
+
+
 def _render_member_address(member: str) -> tuple[str, str]:
     """Return templates for a member's address and port. A local one may listen only on loopback."""
-    ip = f"{member}.sys.ip"
-    host = f"{{{{#if (eq {ip} sys.ip)}}}}127.0.0.1{{{{else}}}}{{{{sh {ip}}}}}{{{{/if}}}}"
+    remote = f"{{{{sh {member}.sys.ip}}}}"
+    host = f"{{{{#if {render_is_local(member)}}}}}127.0.0.1{{{{else}}}}{remote}{{{{/if}}}}"
     return host, f"{{{{sh {member}.cfg.port}}}}"

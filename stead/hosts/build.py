@@ -89,7 +89,6 @@ class Builder:
         self._choice = choice or PlanChoice()
         is_waived = os.environ.get("STEAD_NO_SANDBOX", "") not in ("", "0")
         self._needs_sandbox = source.sandbox and self._choice.sandbox and not is_waived
-        self._is_locked = False
         self._received_image: tuple[str, str] | None = None
         self._generated_files: set[str] = set()
         # On a remote machine, each user gets a separate build directory.
@@ -116,15 +115,8 @@ class Builder:
         If nothing has changed, return the previous release unless `force` is true. Generate a plan
         if the project has none. Raise UsageError if a host's glibc is too old for the release.
         """
-        if not self._is_locked:
-            self.agent.call(
-                Lock(
-                    holder="another build of this application",
-                    path=f"{self._build_dir}/{self._source.name}.lock",
-                ),
-                told=say,
-            )
-            self._is_locked = True
+        lock_path = f"{self._build_dir}/{self._source.name}.lock"
+        self.agent.call(Lock("another build of this application", lock_path), told=say)
         self.prepare_plan()
         self._source.check_plan()
         image = read_plan_outline(self._source.directory).image

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import Schema, host_layers, layered
@@ -71,10 +72,17 @@ def render_release(
         if relay_ports and bind.group in relay_ports and prepared.templates.uses_relay(bind.name)
     }
     data = context.with_relay_ports(data, bind_ports)
-    is_habitat_package = not prepared.package.metadata.strict_templates
-    get_membership = partial(
-        build_membership, census=census, binds=binds, is_habitat_package=is_habitat_package
-    )
+    loopback_binds = [
+        name for name in binds if binds[name] and prepared.templates.prefers_loopback(name)
+    ]
+    align_servers = partial(context.align_local_servers, names=loopback_binds, own_sys=data["sys"])
+    data["bind"] = align_servers(data["bind"])
+
+    def get_membership(values: TemplateData) -> dict[str, Any]:
+        is_habitat_package = not prepared.package.metadata.strict_templates
+        lists = build_membership(values, census, binds, is_habitat_package=is_habitat_package)
+        return lists | {"bind": align_servers(lists["bind"])}
+
     membership, has_placeholder_leader = get_membership(data), False
     try:
         try:

@@ -17,7 +17,7 @@ from typing import Final
 from msgspec import Struct
 
 from hart.editor_files import is_editor_file
-from hart.image.host_names import get_relay_path
+from hart.image.host_names import get_relay_path, render_is_local
 from hart.runtime.legacy_hooks import LEGACY_HOOKS
 from hart.runtime.processes import PROCESS_HOOK_PREFIX
 from hart.runtime.restart_files import RUN_FILES
@@ -73,6 +73,10 @@ class Templates(Struct, frozen=True):
 
     def uses_relay(self, bind: str) -> bool:
         return any(template.mentions(get_relay_path(bind)) for template in self.templates.values())
+
+    def prefers_loopback(self, bind: str) -> bool:
+        condition = render_is_local(f"bind.{bind}.first")
+        return any(template.mentions(condition) for template in self.templates.values())
 
     def may_read(self, *keys: str) -> bool:
         return any(template.may_read(*keys) for template in self.templates.values())

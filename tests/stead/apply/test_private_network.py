@@ -2,6 +2,7 @@
 
 import pytest
 
+from hart.image.host_names import render_bind_address
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT, read_document
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.template_rendering.rendering import get_proxy_routes
@@ -10,6 +11,7 @@ from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, interrupt, plan, refuse
 from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.logins import Logins, publish_client, publish_server
+from tests.support.sim.fleet.service import CONFIG, DEFAULTS
 from tests.support.sim.fleet.sites import serving_sites
 from tests.support.sim.fleet.tunnels import (
     SimulatedLogins,
@@ -180,3 +182,19 @@ def test_a_network_that_lists_its_groups_stays_until_it_is_turned_off(fleet, mon
     assert list(plan(fleet, write_file(is_private=False))) == ["stop the tunnel"]
     apply(fleet, write_file(is_private=False))
     apply(fleet, write_file(is_private=False), "--dry-run")
+
+
+def test_a_client_keeps_loopback_while_only_it_or_its_local_server_is_in_the_tunnel(fleet):
+    server, _ = render_bind_address("postgresql")
+    files = {
+        "default.toml": DEFAULTS + '[postgresql]\npassword = ""\n',
+        "BINDS_OPTIONAL": "db=port\npostgresql=port\n",
+        "config/service.json": f'{{"server": "{server}", {CONFIG.removeprefix("{")}',
+    }
+    fleet.publish("t/shop/4", files)
+
+    for is_private in (False, True, False):
+        apply(fleet, write_file(is_private=is_private, release=4), "--yes")
+
+    clients = [item for item in fleet.processes if (item.host, item.service) == ("h1", "shop")]
+    assert {client.config["server"] for client in clients} == {"127.0.0.1"}

@@ -20,7 +20,7 @@ that represents a member or a group in templates.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import compress, count
 from operator import is_not, itemgetter
 from typing import Any, NotRequired, TypedDict
@@ -86,6 +86,24 @@ def with_relay_ports(context: TemplateData, ports: Mapping[str, int]) -> Templat
         if (view := views.get(name)) and isinstance(view, dict):
             views[name] = {**view, RELAY_PORT_KEY: port}
     return {**context, "bind": views}
+
+
+def align_local_servers(
+    bind_views: Mapping[str, Any], names: Collection[str], own_sys: Mapping[str, object]
+) -> dict[str, Any]:
+    """Give the service's own `sys.ip` to the server of each named bind, if that runs on this host.
+
+    A generated connection reaches a server with the same address through loopback, where alone it
+    may listen. The addresses differ while only one of the two services is in the private network.
+    """
+    aligned = dict(bind_views)
+    for name in names:
+        for role in ("first", "leader"):
+            server = aligned[name][role]
+            if server is not None and server["member_id"] == own_sys["member_id"]:
+                local_server = server | {"sys": server["sys"] | {"ip": own_sys["ip"]}}
+                aligned[name] = aligned[name] | {role: local_server}
+    return aligned
 
 
 def reads_peers(template: Template) -> bool:
