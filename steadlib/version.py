@@ -20,6 +20,11 @@ def is_too_old(version: str) -> bool:
         return False
 
 
+def is_oldest(version: str) -> bool:
+    """Return whether a version is OLDEST_VERSION, or one of its patch releases."""
+    return version.split(".")[:2] == OLDEST_VERSION.split(".")[:2]
+
+
 def _parse_major_and_minor(version: str) -> tuple[int, int]:
     major, minor, *_ = version.split(".")
     return int(major), int(minor)

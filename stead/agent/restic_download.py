@@ -1,7 +1,7 @@
 """Download restic for a host that Stead sets up without the host bundle.
 
 Those hosts are `localhost`, and the EC2 instances that install Stead from a wheel. After a
-failure, the apply to the former is refused, and the latter runs this module until it succeeds.
+failure, each apply to the former tries again, and the latter runs this module until it succeeds.
 """
 
 from __future__ import annotations

@@ -253,6 +253,9 @@ def find_overlapping_groups(
     ring: Ring, fleet: CompletedFleet, state: RingState, verdicts: Mapping[str, GroupVerdict]
 ) -> frozenset[str]:
     """Return the groups whose hosts can all run the new release beside the old one."""
+    if any(host.may_run_oldest_version for host in state.members.values()):
+        # It would drop `overlapping` from a rollout, whose hosts would then all revert at once.
+        return frozenset()
     groups = set()
     for name in overlapping_updates.list_candidates(fleet, state, verdicts):
         group, request = fleet.services[name].spec.service_group, GetStatus(name=name, overlap=True)

@@ -29,6 +29,7 @@ from supervisor.fleet.apply_wait import wait_for_revision
 from supervisor.fleet.core.document import FORMAT
 from supervisor.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.fleet.data.keeper import DataKeeper
+from supervisor.fleet.data.written_stores import read_published_stores
 from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import (
     AwaitFleet,
@@ -49,6 +50,7 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         findings=drift.list_group_findings(view),
         open_changes=view.list_open_changes(),
         data=host.parts[DataKeeper].list_statuses(),
+        written_stores=read_published_stores(host),
         has_outdated_permits=publisher.has_outdated_permits(view),
     )
 

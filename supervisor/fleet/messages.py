@@ -13,7 +13,7 @@ from msgspec import Struct
 from steadlib.errors import ConflictError
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.fleet.core.apply_outcome import Finding
-from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.data_reports import DataStatus, WrittenStores
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.core.group_selection import OpenChange
@@ -59,6 +59,8 @@ class FleetState(Struct, kw_only=True):
     findings: list[Finding] = []  # How groups and changes differ from the declaration.
     open_changes: list[OpenChange] = []
     data: list[DataStatus] = []
+    # By member ID. A host with None may have any backups, and one with Stead 0.5.0 does not tell.
+    written_stores: dict[str, WrittenStores | None] = {}
     has_outdated_permits: bool = False  # Even an unchanged file then gets a new revision.
 
 

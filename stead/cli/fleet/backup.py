@@ -7,7 +7,7 @@ and sends it the request. `state.fleet.data` has the status of each service's da
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -21,11 +21,13 @@ from stead.cli.fleet.backup_copies import (
     download_former_copy,
     find_copies,
     list_copied_services,
+    require_export,
 )
 from stead.cli.fleet.backup_stores import (
+    Search,
     StoreFinder,
     choose_reader,
-    is_on_hosts,
+    find_writers,
     limit_catalog,
     list_names,
 )
@@ -57,6 +59,7 @@ from supervisor.fleet.data.messages import (
 )
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import describe_moment
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import Catalog
 from supervisor.model.spec.spec import validate_service_name
 
@@ -113,7 +116,7 @@ def list_reachable_hosts(state: RingState, service: str) -> list[str]:
 
 
 def list_unreachable_stores(state: RingState, service: str) -> list[str]:
-    """Name the unreachable hosts that may have a service's backups on their own disks."""
+    """Name the unreachable hosts that may have the newest backups, on which a restore depends."""
     declaration = state.fleet.declaration
     if service in declaration.backups.services and not is_on_hosts(declaration.backups.place):
         return []
@@ -128,15 +131,45 @@ def has_separate_data(state: RingState, service: str) -> bool:
     return len(hosts) > 1 and (is_declared or bool(get_status(state, service).separate_hosts))
 
 
+def list_own_hosts(state: RingState, service: str, first_host: str = "") -> list[str]:
+    """Return the present hosts to ask. A former leader may have earlier backups on its own disk."""
+    others = list_reachable_hosts(state, service)
+    if not has_separate_data(state, service):
+        is_on_host = get_status(state, service).place == HOST_PLACE
+        writers = find_writers(state, service, HOST_PLACE) if is_on_host else {}
+        others = [host for host in others if host in writers]
+    return list(dict.fromkeys([first_host or choose_host(state, service), *others]))
+
+
+def fetch_catalog(ring: Ring, state: RingState, service: str, host: str) -> Catalog:
+    catalog = ring.send_to(host, ListServiceBackups(service=service))
+    return limit_catalog(catalog, list_names(state, service)[0])
+
+
 def fetch_catalogs(
     ring: Ring, state: RingState, service: str, *, first_host: str = ""
 ) -> dict[str, Catalog]:
-    """Return the catalogs by host. A former leader may have earlier backups on its own disk."""
-    hosts = [first_host or choose_host(state, service)]
-    if get_status(state, service).place == HOST_PLACE or has_separate_data(state, service):
-        hosts += [host for host in list_reachable_hosts(state, service) if host not in hosts]
-    request, name = ListServiceBackups(service=service), list_names(state, service)[0]
-    return {host: limit_catalog(ring.send_to(host, request), name) for host in hosts}
+    """Return the catalogs of a service's present hosts."""
+    hosts = list_own_hosts(state, service, first_host)
+    return {host: fetch_catalog(ring, state, service, host) for host in hosts}
+
+
+def search_other_stores(
+    ring: Ring, state: RingState, service: str, own_hosts: Collection[str]
+) -> Search:
+    """Find all backups but the present ones of `own_hosts`. After an error, some are missing."""
+    reader = choose_host(state, service) if own_hosts else choose_reader(state)
+    finder = StoreFinder(ring, state, reader, reads_old_hosts=True)
+    search = finder.find(list_names(state, service), own_hosts)
+    if search.unreachable:
+        cause = f"may be on {', '.join(state.name_members(search.unreachable))}"
+        error = UnavailableError(
+            f"further backups of {service}",
+            f"{cause}, which cannot be reached",
+            next="start that host, or remove it with stead host remove HOST",
+        )
+        search.errors.insert(0, error)
+    return search
 
 
 def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
@@ -256,34 +289,44 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
             host: target.with_name(f"{service}@{state.members[host].target}")
             for host in separate_hosts
         }
+    search = search_other_stores(ring, state, service, paths)
+    errors = list[SteadError]()
     for host, path in paths.items():
-        download_copy(ring, host, origin, path)
-    search = StoreFinder(ring, state, choose_host(state, service)).find(names, own_hosts=paths)
+        try:  # The other hosts' backups are still worth copying.
+            require_export(ring, state.members[host], service)
+            download_copy(ring, host, origin, path)
+        except SteadError as error:
+            errors.append(error)
     for store in search.stores:
         is_copied = store.host in paths and store.source.service == service
         if is_on_hosts(store.source.place) and not is_copied:
-            download_former_copy(store, origin.fleet, target.parent)
-    if search.errors:
-        raise joined(search.errors)
+            try:
+                require_export(ring, state.members[store.host], store.source.service)
+                download_former_copy(store, origin.fleet, target.parent)
+            except SteadError as error:
+                errors.append(error)
+    if errors or search.errors:
+        raise joined([*errors, *search.errors])
 
 
 def fetch_history(ring: Ring, state: RingState, service: str) -> History:
     """Return the backups of a service's data, also under its former names and on former hosts."""
-    own, reader, errors = {}, choose_reader(state), list[SteadError]()
-    status = get_status(state, service)
-    if service in state.fleet.declaration.services:
+    declaration, status = state.fleet.declaration, get_status(state, service)
+    own_hosts, catalogs, errors = [], [], list[SteadError]()
+    # A responding host with Stead 0.5.0 names no place.
+    is_backed_up = status.place or service in declaration.backups.services
+    if is_backed_up and service in declaration.services:
         has_host = state.is_reachable(status.backup_host) or list_reachable_hosts(state, service)
-        if status.place and has_host:
-            own = fetch_catalogs(ring, state, service)
-            reader = choose_host(state, service)
-        is_backed_up = status.place or service in state.fleet.declaration.backups.services
-        if is_backed_up and (unreachable := list_unreachable_stores(state, service)):
-            cause = f"may be on {', '.join(unreachable)}, which cannot be reached"
-            advice = "start that host, or remove it with stead host remove HOST"
-            errors.append(UnavailableError(f"further backups of {service}", cause, next=advice))
-    search = StoreFinder(ring, state, reader).find(list_names(state, service), own_hosts=own)
+        own_hosts = list_own_hosts(state, service) if has_host else []
+    for host in own_hosts:
+        try:
+            catalogs.append(fetch_catalog(ring, state, service, host))
+        except SteadError as error:
+            errors.append(error)
+    search = search_other_stores(ring, state, service, own_hosts)
+    catalogs += [store.catalog for store in search.stores]
     errors += search.errors
-    if not (catalogs := [*own.values(), *(store.catalog for store in search.stores)]):
+    if not catalogs:
         if errors:
             raise joined(errors)
         choose_services(state, [service])  # This explains why the service has no backups.

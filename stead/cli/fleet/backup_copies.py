@@ -25,13 +25,14 @@ from stead.files.backup_and_data_settings import PLACE_SUFFIX
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_copy import read_catalog, update_copy
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, FormatError, UsageError
+from steadlib.errors import ConflictError, FormatError, UnavailableError, UsageError
 from steadlib.files import make_dirs, read_optional, translate_os_errors, write_atomic
 from steadlib.limits import KIB
 from steadlib.messages import from_plain
 from supervisor.backups.snapshots import ListedBackup
 from supervisor.base.control.messages import Request
 from supervisor.fleet.core.declaration import FormerName
+from supervisor.fleet.core.status_types import FleetHost
 from supervisor.fleet.data.messages import ListServiceBackups
 from supervisor.fleet.data.source_messages import DescribeRepository, ExportRepository, FilePiece
 from supervisor.model.backups.backup_state import HOST_PLACE
@@ -100,6 +101,20 @@ def download(ring: Ring, host: str, request: Request[None], directory: Path) -> 
         from_plain(part, FilePiece, thing="a piece of the backups").write(directory)
 
     ring.stream_from(host, request, store)
+
+
+def require_export(ring: Ring, host: FleetHost, service: str) -> None:
+    """Raise an error unless a host can send its backups. A token must not get their key."""
+    subject = f"the backups of {service} on {host.label}"
+    if host.may_run_oldest_version:
+        cause = "cannot be copied until that host is upgraded"
+        raise UnavailableError(subject, cause, next="stead apply")
+    if not (ring.client.has_logins or ring.has_socket_of(host.member_id)):
+        raise UsageError(
+            subject,
+            "cannot be copied with an operator token",
+            next="run this command beside fleet.toml, so that it reaches the hosts over SSH",
+        )
 
 
 def download_former_copy(store: Store, fleet: str, parent: Path) -> None:

@@ -4,6 +4,9 @@ Backups are stored under the name that the service had, and perhaps on the host 
 *store* is one such repository as one host sees it. A service's *own* stores are those that its
 present hosts have under its present name.
 
+Only a store's *writers* are asked for it: the hosts that, by the ring's records, have written such
+backups to their own disk or to a directory.
+
 A host has the key only for its own services. For any other store at `backup-to`, the command
 derives the key of that one service from the fleet's backup key.
 """
@@ -27,10 +30,14 @@ from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
 from supervisor.base.control.messages import Request
 from supervisor.fleet.core.declaration import DeclaredData, FormerName
+from supervisor.fleet.data.messages import ListServiceBackups
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import Access, BackupSource, Catalog
+
+__all__ = ["is_on_hosts"]  # restore_sources.py imports it from here.
 
 
 class Store(Struct, frozen=True, kw_only=True):
@@ -47,6 +54,7 @@ class Search(Struct, frozen=True, kw_only=True):
 
     stores: list[Store] = field(default_factory=list)
     errors: list[SteadError] = field(default_factory=list)
+    unreachable: set[str] = field(default_factory=set)  # The writers that could not be asked.
 
 
 def choose_catalog(catalogs: Sequence[Catalog], backup_id: str, at: float | None) -> int | None:
@@ -76,15 +84,27 @@ def _rank(catalog: Catalog, backup_id: str, at: float | None) -> tuple[float, fl
     return newest
 
 
-def is_on_hosts(place: str) -> bool:
-    """Return whether each host may see other backups at a place."""
-    return place == HOST_PLACE or BackupPlace.parse(place).kind == "folder"
-
-
 def list_names(state: RingState, service: str) -> list[FormerName]:
     """Return the names under which a service's data may have backups, the present one first."""
     data = state.fleet.declaration.data.get(service, DeclaredData())
     return [FormerName(service, since=data.named_at), *data.list_former_names()]
+
+
+def find_writers(state: RingState, service: str, place: str) -> dict[str, str]:
+    """Return the members that may have backups at a place, each with its repository's ID or ""."""
+    writers = {}
+    for host, stores in state.fleet.written_stores.items():
+        if stores is None:
+            writers[host] = ""
+        elif place in stores.get(service, {}):
+            writers[host] = stores[service][place]
+    if place != HOST_PLACE:  # Stead 0.5.0 records no stores, and has no backups on its own disk.
+        hosts = set(placement.place_services(state.fleet.declaration, state).get(service, ()))
+        hosts.update(*(item.holders for item in state.fleet.data if item.service == service))
+        for host in hosts & state.members.keys():
+            if state.members[host].may_run_oldest_version:
+                writers[host] = ""
+    return {host: writers[host] for host in sorted(writers) if host in state.members}
 
 
 def limit_catalog(catalog: Catalog, name: FormerName) -> Catalog:
@@ -130,10 +150,17 @@ def send_to_current_host[Reply](ring: Ring, host: str, request: Request[Reply]) 
 
 
 class StoreFinder:
-    """Searches one fleet. The `reader` reads what every host can, such as a bucket."""
+    """Searches one fleet. The `reader` reads what every host can, such as a bucket.
 
-    def __init__(self, ring: Ring, state: RingState, reader: str) -> None:
+    With `reads_old_hosts`, it also finds the own stores of hosts with Stead 0.5.0, which can list
+    them but cannot pass them on.
+    """
+
+    def __init__(
+        self, ring: Ring, state: RingState, reader: str, *, reads_old_hosts: bool = False
+    ) -> None:
         self._ring, self._state, self._reader = ring, state, reader
+        self._reads_old_hosts = reads_old_hosts
         self._backups = state.fleet.declaration.backups
         self._search = Search()
         self._found: set[tuple[str, float]] = set()  # Each repository's ID, and its `until`.
@@ -144,35 +171,56 @@ class StoreFinder:
         for index, name in enumerate(names):
             skipped = () if index else own_hosts
             if name.name not in self._backups.services:
-                for host in self._list_hosts(skipped):
-                    self._read(host, _build_source(name, HOST_PLACE))
+                self._ask_writers(_build_source(name, HOST_PLACE), skipped)
             is_declared = name.name in self._state.fleet.declaration.services
             if place and (name.name in self._backups.services or not is_declared or index):
                 self._search_location(_build_source(name, place), skipped)
         return self._search
 
-    def _list_hosts(self, skipped: Collection[str]) -> list[str]:
-        hosts = dict.fromkeys([self._reader, *sorted(self._state.list_reachable())])
-        return [host for host in hosts if host not in skipped]
-
     def _search_location(self, source: BackupSource, skipped: Collection[str]) -> None:
         if not is_on_hosts(source.place):
-            hosts = [] if self._reader in skipped else [self._reader]
-        else:
-            hosts = self._list_hosts(skipped)
-            if (
-                skipped and hosts
-            ):  # This tells whether the other hosts share the reader's directory.
-                self._read(self._reader, source)
-        for host in hosts:
-            is_unprovided = source.service not in self._backups.services
-            self._read(host, source, needs_key=is_unprovided and host == self._reader)
+            if self._reader not in skipped:
+                needs_key = source.service not in self._backups.services
+                self._read(self._reader, source, needs_key=needs_key)
+            return
+        writers = find_writers(self._state, source.service, source.place)
+        # A repeated read tells whether the other writers share the reader's directory.
+        if self._reader not in skipped or writers.keys() - set(skipped):
+            self._read(self._reader, source)
+        self._ask_writers(source, {self._reader, *skipped})
+
+    def _ask_writers(self, source: BackupSource, skipped: Collection[str]) -> None:
+        writers = find_writers(self._state, source.service, source.place)
+        # An unreachable writer's directory may be shared with any of the others.
+        for host in sorted(writers, key=lambda host: not self._state.is_reachable(host)):
+            is_found = bool(writers[host]) and (writers[host], source.until) in self._found
+            if host in skipped or is_found:
+                continue
+            if self._state.is_reachable(host):
+                self._read(host, source)
+            else:
+                self._search.unreachable.add(host)
+
+    def _list_source(self, host: str, source: BackupSource) -> SourceContents:
+        try:
+            return read_source(self._ring, host, source)
+        except SteadError as error:
+            is_own = source.service in self._backups.services and source.place != HOST_PLACE
+            is_old = error.error_code == ErrorCode.VERSION_TOO_OLD
+            if not (self._reads_old_hosts and is_old and is_own):
+                raise
+        catalog = self._ring.send_to(host, ListServiceBackups(service=source.service))
+        name = FormerName(source.service, since=source.since, until=source.until)
+        catalog = limit_catalog(catalog, name)
+        known_ids = {row.id for store in self._search.stores for row in store.catalog.backups}
+        is_shared = any(row.id in known_ids for row in catalog.backups)
+        return SourceContents() if is_shared else SourceContents(catalog=catalog)
 
     def _read(self, host: str, source: BackupSource, *, needs_key: bool = False) -> None:
         try:
             contents = SourceContents(needs_key=True)
             if not needs_key:
-                contents = read_source(self._ring, host, source)
+                contents = self._list_source(host, source)
             if contents.repository_id and (contents.repository_id, source.until) in self._found:
                 return
             is_unread = bool(contents.repository_id) and contents.catalog == Catalog()

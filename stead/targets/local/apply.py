@@ -6,11 +6,11 @@ no plan. A dry run starts nothing, and plans for an empty ring if no supervisor 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import ExitStack
 
 from msgspec.structs import replace
 
-from hart.root import Root
 from stead.agent.restic_download import require_restic
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
@@ -19,21 +19,49 @@ from stead.apply.plan_and_result_output import show_plan_without_ring
 from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
-from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.files.fleet_file import LOCAL_HOST, FleetFile, ServiceEntry
 from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine
 from stead.targets.local.machine import LocalMachine
 from steadlib.errors import UnavailableError
+from supervisor.fleet.core.data_start_rules import DATA_SERVERS
+from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.ring import GetRingStatus
 
 
-def prepare_backups(fleet: FleetFile, root: Root) -> None:
-    """Provide restic, or raise an error if a service would be left without its backups."""
+def needs_backups(fleet: FleetFile, with_data: Collection[str]) -> bool:
+    """Return whether the file is known to need backups. `with_data` are service names."""
+    if fleet.backups.is_declined:
+        return False
+    return bool(fleet.backups.place) or any(
+        name in with_data or _is_declared_with_data(service)
+        for name, service in fleet.services.items()
+        if not service.data.is_disposable
+    )
+
+
+def _is_declared_with_data(service: ServiceEntry) -> bool:
+    data = service.data
+    is_data_server = service.spec.ident.name in DATA_SERVERS
+    return is_data_server or data.is_separate or bool(data.share or data.source)
+
+
+def list_services_with_data(machine: LocalMachine) -> list[str]:
+    if machine.read_supervisor_build() is None:
+        return []
+    statuses = Ring(machine.client).send(GetFleet()).data
+    return [status.service for status in statuses if status.has_data]
+
+
+def prepare_backups(fleet: FleetFile, machine: LocalMachine, *, is_rollback: bool) -> None:
+    """Provide restic, or raise an error if the fleet is known to need it.
+
+    If a service only turns out to have data, the final checks fail until it has a backup.
+    """
     try:
-        require_restic(root)
+        require_restic(machine.root)
     except UnavailableError as error:
-        keeps_data = not all(service.data.is_disposable for service in fleet.services.values())
-        if keeps_data and not fleet.backups.is_declined:
+        if not is_rollback and needs_backups(fleet, list_services_with_data(machine)):
             error.cause += "; nothing was changed"
             table = fleet.name_table("fleet")
             error.next += f'; or, to do without backups, add to [{table}]: backup-at = "never"'
@@ -51,7 +79,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
     if not options.dry_run:
         machine.create_directory()
-        prepare_backups(fleet, machine.root)
+        prepare_backups(fleet, machine, is_rollback=options.may_undo)
         machine.start_supervisor()
         if uses_own_depot:
             machine.depot.start()

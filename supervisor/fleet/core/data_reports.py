@@ -35,6 +35,8 @@ SHARE_SUFFIX: Final = ".files"  # This follows the name of a fleet in its direct
 Number = Annotated[int, Meta(ge=0, le=2**50)]
 Text = Annotated[str, Meta(max_length=TEXT_MAX)]
 RestoreId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
+# One host's `LocalData.written_stores`, by service.
+WrittenStores = dict[str, dict[str, str]]
 
 
 class RestoreSource(Struct, frozen=True, kw_only=True):
@@ -328,6 +330,8 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         other_name: The service's name before or after a rename, to which a rollback may return.
         has_joined: Whether a share takes the place of the data directory, which may then hang.
         is_adding: Whether the share has a final copy of this host's files that is yet to be added.
+        written_stores: The places on its own disk or in a directory to which it has written
+            backups. Each has the ID of a directory's repository, or "".
     """
 
     known: Generation | None = None
@@ -347,6 +351,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_adding: bool = False
     settings_digest: str = ""
     restore: PendingRestore | None = None
+    written_stores: dict[str, str] = {}
 
     @property
     def holds_known(self) -> bool:

@@ -145,12 +145,14 @@ def iter_hosts(
             services |= {name: NO_PERMIT for name in sorted(unpermitted) if name in assigned}
         else:  # Its statuses are about another revision, and it may have services to unload.
             services |= dict.fromkeys(report.services, NOT_RECEIVED)
+        version = read_member_version(records, member.id)
         yield FleetHost(
             name=member.announcement.name,
             member_id=member_id,
             address=member.address[0],
             is_reachable=member.health <= MemberHealth.SUSPECT,  # That is, ALIVE or SUSPECT.
-            is_supported=not is_too_old(read_member_version(records, member.id)),
+            is_supported=not is_too_old(version),
+            version=version,
             is_current=is_current,
             roles=roles,
             claimed_roles=list(report.claimed_roles),

@@ -11,6 +11,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from steadlib.limits import FACT_NAME_MAX
+from steadlib.version import is_oldest
 
 # A SHA-1 or SHA-256 hash. Clients pass a commit to Git, so it must not look like an option.
 HexHash = Annotated[str, Meta(pattern=r"^[0-9a-f]{40,64}\Z")]
@@ -60,6 +61,12 @@ class FleetHost(Struct, kw_only=True):
     has_nft: bool = False  # Whether it had `nft` when it last followed the declaration.
     address: str = ""  # Its IP address in the ring.
     has_namesake: bool = False  # Whether another member has the same name.
+    version: str = ""  # That of its Stead. A responding host with Stead 0.5.0 omits it.
+
+    @property
+    def may_run_oldest_version(self) -> bool:
+        """Whether its Stead is 0.5.0 or unknown."""
+        return not self.version or is_oldest(self.version) or not self.is_supported
 
     @property
     def label(self) -> str:

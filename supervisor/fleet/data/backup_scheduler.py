@@ -47,9 +47,11 @@ from supervisor.fleet.core.service_backup_record import collect_record
 from supervisor.fleet.data import checkpoints
 from supervisor.fleet.data.observer import get_kind
 from supervisor.fleet.data.obstacle_texts import format_restore_command
+from supervisor.fleet.data.records import DataRecords
 from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.saved_secrets import read_saved_secrets
 from supervisor.fleet.data.worker_tasks import Activity, run_task
+from supervisor.fleet.data.written_stores import record_store
 from supervisor.gossip.records.digest import hash16
 from supervisor.model.backups.backup_state import (
     CREDENTIALS_FILE,
@@ -134,7 +136,7 @@ def find_responsible(host: Host, service: Service) -> str:
 
 class ServiceBackups:
     def __init__(self, host: Host, name: str, wake: Callable[[], None]) -> None:
-        self._host, self._name = host, name
+        self._host, self._name, self._wake = host, name, wake
         self._directory = get_private_dir(host.root, name)
         self._backup = Activity(host, name, wake, BACKUP_RETRY_S)
         self._archiver = Activity(host, name, wake, ARCHIVER_RETRY_S)
@@ -185,7 +187,8 @@ class ServiceBackups:
         if login := self.find_archive_login(view, service):
             group = service.spec.service_group if service.spec.topology is Topology.LEADER else None
             inputs = (backups.place, backups.access_name, generation, login, group)
-            self._archiver.ensure(inputs, partial(self._archive, backups, generation, login, group))
+            archive = partial(self._archive, view.records, backups, generation, login, group)
+            self._archiver.ensure(inputs, archive)
         else:
             self._archiver.cancel()
         due_at = self._find_due_time(view, service, generation)
@@ -390,11 +393,20 @@ class ServiceBackups:
             dumped=state.dumped,
             login=self.find_archive_login(view, service),
         )
+        await self._record_store(view.records, task.location.place)
         await run_task(self._host, task, say)
         view.records.save(self._name, settings_digest=digest)
+        await self._record_store(view.records, task.location.place)  # It may be a new repository.
+
+    async def _record_store(self, records: DataRecords, place: str) -> None:
+        stores = records.get(self._name).written_stores
+        await record_store(self._host.root, records, self._name, place)
+        if records.get(self._name).written_stores != stores:
+            self._wake()
 
     async def _archive(
         self,
+        records: DataRecords,
         backups: DeclaredBackups,
         generation: int,
         login: ServerLogin,
@@ -408,6 +420,7 @@ class ServiceBackups:
             login=login,
             has_lease=led_group is not None,
         )
+        await self._record_store(records, backups.place)
         with ExitStack() as stack:
             if led_group is not None:
                 renewal = self._renew_lease_file(led_group)

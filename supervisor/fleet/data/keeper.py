@@ -40,6 +40,7 @@ from supervisor.fleet.data.restore_part import iter_restores
 from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.service_data import ServiceData
 from supervisor.fleet.data.undeclared_guard import UndeclaredData
+from supervisor.fleet.data.written_stores import build_stores_facts, find_earlier_stores
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.service_replacements import undo_data_renames
 from supervisor.model.disk_space import DiskSpace
@@ -60,7 +61,8 @@ class DataKeeper(HostPart, DataGuard):
         self.undeclared = UndeclaredData()
         self._declaration = Declaration()
         self._retained_specs: dict[str, str] = {}
-        self._facts: dict[str, bytes] = {}
+        self._earlier_stores = find_earlier_stores(host.root)
+        self._facts = build_stores_facts(self._earlier_stores, self._records.local)
         self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
         for name in self._records.local:  # The first facts must not withdraw these reports.
             self._update_report(name, self.find(name).build_report(self.read_view(name)))
@@ -261,6 +263,7 @@ class DataKeeper(HostPart, DataGuard):
                     due_at = min(due_at, self.undeclared.step(service))
                 else:
                     self.undeclared.forget(service)
+        self._facts |= build_stores_facts(self._earlier_stores, self._records.local)
         if facts != self._facts:
             host.ring.publish()
             host.sync.notify_services_soon()  # After a rename, this host reads its own reports.

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import hashlib
 import json
 import secrets
 import shutil
@@ -25,8 +24,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from steadlib.errors import DeniedError, FormatError, NotFoundError, UnavailableError
-from steadlib.files import make_dirs, read_optional, translate_os_errors
-from steadlib.limits import KIB
+from steadlib.files import make_dirs, translate_os_errors
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
@@ -50,6 +48,7 @@ from supervisor.fleet.data.source_messages import (
     read_pieces,
 )
 from supervisor.fleet.data.worker_tasks import run_task
+from supervisor.fleet.data.written_stores import read_repository_id
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import (
     DAY_S,
@@ -77,7 +76,6 @@ from supervisor.model.spec.spec import validate_service_name
 
 ABANDONED_AFTER_S: Final = DAY_S  # A killed command leaves its transfer behind.
 LOCK_POLL_S: Final = 0.5
-CONFIG_MAX: Final = 4 * KIB  # restic's `config` file has about 150 bytes.
 
 
 def read_own_access(host: Host, place: str | None = None) -> str:
@@ -116,14 +114,13 @@ async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> S
     has_made_backups = get_private_dir(host.root, name).exists()
     if source.place == HOST_PLACE and not has_made_backups:
         return SourceContents()
-    config = read_optional(Path(address, "config"), limit=CONFIG_MAX) if is_directory else None
-    repository_id = hashlib.sha256(config).hexdigest() if config else ""
+    repository_id = read_repository_id(address) if is_directory else ""
     try:
         source = complete_source(host, source)
     except UnavailableError:
         # This asks the command to repeat the request with the operator's key. A directory needs
         # that only if this host has written backups there; a shared one is read on another host.
-        needs_key = not is_directory or (has_made_backups and bool(config))
+        needs_key = not is_directory or (has_made_backups and bool(repository_id))
         return SourceContents(repository_id=repository_id, needs_key=needs_key)
     catalog = await run_task(host, ListBackups(service=name, source=source))
     names = await _read_names(host, source, catalog) if request.reads_names else ()

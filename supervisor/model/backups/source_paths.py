@@ -24,6 +24,11 @@ def get_transfers_dir(root: Root) -> Path:
     return get_private_dir(root, ".transfers")  # No service can have this name.
 
 
+def is_on_hosts(place: str) -> bool:
+    """Return whether each host may see other backups at a place."""
+    return place == HOST_PLACE or BackupPlace.parse(place).kind == "folder"
+
+
 def locate_repository(root: Root, source: BackupSource) -> str:
     """Return the restic address of a source's backups."""
     if source.transfer:

@@ -123,7 +123,7 @@ def test_a_dropped_table_returns_on_all_members_after_two_changes_of_leader(tmp_
         with fleet.writing("postgresql"):
             fleet.await_log()
         fleet.command("fleet", "backup", "--test", on=fleet.find_leader())
-        assert fleet.list_backups(on=fleet.find_leader())
+        fleet.command("fleet", "backup", "--list", on=fleet.find_leader())
         fleet.command("fleet", "status", "--check")
 
 

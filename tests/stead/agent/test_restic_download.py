@@ -9,11 +9,13 @@ import pytest
 
 from hart.root import Root
 from stead.agent.restic_download import format_retry_command, provide_restic
+from stead.apply.ring import Ring
 from stead.bundle import tools
 from stead.files.fleet_file import parse_fleet_file
 from stead.targets.local.apply import prepare_backups
 from steadlib.errors import UnavailableError
 from supervisor.backups.restic_program import find_restic
+from supervisor.fleet.core.data_reports import DataStatus
 
 
 @pytest.fixture
@@ -69,23 +71,32 @@ def test_an_old_restic_of_the_host_does_not_count(root, monkeypatch):
     assert find_restic(root, oldest=(0, 17)).read_text() == "downloaded"
 
 
+@pytest.mark.parametrize("is_rollback", [False, True])
 @pytest.mark.parametrize(
-    ("settings", "service", "is_refused"),
+    ("settings", "service", "has_data", "needs_restic"),
     [
-        ({}, {}, True),
-        ({"backup-to": "/var/backups"}, {}, True),
-        ({"backup-at": "never"}, {}, False),
-        ({}, {"disposable-data": True}, False),
+        ({}, {}, False, False),
+        ({}, {}, True, True),
+        ({}, {"separate-data": True}, False, True),
+        ({}, {"ident": "t/postgresql"}, False, True),
+        ({"backup-to": "/var/backups"}, {}, False, True),
+        ({"backup-at": "never"}, {}, True, False),
+        ({}, {"disposable-data": True}, True, False),
     ],
 )
-def test_a_local_fleet_with_backups_needs_restic(root, monkeypatch, settings, service, is_refused):
+def test_a_local_fleet_with_backups_needs_restic(
+    root, monkeypatch, settings, service, has_data, needs_restic, is_rollback
+):
     failure = UnavailableError("conda-forge", "is unreachable")
     monkeypatch.setattr(tools, "provide_tool", Mock(side_effect=failure))
+    state = Mock(data=[DataStatus(service="db", has_data=has_data)])
+    monkeypatch.setattr(Ring, "send", lambda *_: state)
     document = {
         "fleet": {"name": "shop"} | settings,
         "hosts": {"localhost": ["db"]},
         "service": {"db": {"ident": "t/db", "roles": ["db"]} | service},
     }
+    fleet = parse_fleet_file(document, "fleet.toml")
 
-    with pytest.raises(UnavailableError) if is_refused else nullcontext():
-        prepare_backups(parse_fleet_file(document, "fleet.toml"), root)
+    with pytest.raises(UnavailableError) if needs_restic and not is_rollback else nullcontext():
+        prepare_backups(fleet, Mock(root=root), is_rollback=is_rollback)

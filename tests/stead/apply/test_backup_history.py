@@ -6,8 +6,10 @@ import tomllib
 import pytest
 
 from hart.toml import dumps
+from stead.cli.fleet import backup
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.fleet.core import host_reports
 from supervisor.model.backups.source_paths import get_transfers_dir
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
@@ -20,10 +22,8 @@ LONG = pytest.mark.long
 
 
 @pytest.fixture(autouse=True)
-def _provide_key_and_token(fleet, environ):
-    """Without the token, the other hosts cannot be asked, so a list would be incomplete."""
+def _provide_key(environ):
     environ |= BACKUP_KEY
-    create_token(fleet, environ)
 
 
 def render(location, host="h1", **sources):
@@ -127,6 +127,7 @@ def test_a_moment_of_a_former_name_is_refused_without_the_key(fleet, environ):
 @LONG
 def test_a_backup_that_has_stayed_on_a_former_host_is_restored(fleet, environ, monkeypatch):
     old, new = fleet.hosts
+    create_token(fleet, environ)
     apply(fleet, render("", a=None), "--yes")
     first = save(fleet, old, "a", "1")
     apply(fleet, render("", "h2", a=None), "--yes")
@@ -195,6 +196,7 @@ def test_a_former_hosts_backup_does_not_replace_an_unreachable_ones(
 ):
     """`--from-service` searches in the same way as `--from-env`."""
     old, new = fleet.hosts
+    create_token(fleet, environ)
     location = str(tmp_path / "backups") if has_directory else ""
     document = tomllib.loads(render(location, a=None, b=None))
     apply(fleet, dumps(document), "--yes")
@@ -235,6 +237,7 @@ def test_a_list_without_a_former_names_backups_fails_after_its_rows(fleet, envir
 @LONG
 def test_a_bucket_is_listed_without_the_services_host(fleet, environ):
     lost, other = fleet.hosts
+    create_token(fleet, environ)
     apply(fleet, render(LOCATION, a=None), "--yes")
     first = save(fleet, lost, "a", "1")
     lost.power_off()
@@ -247,6 +250,7 @@ def test_a_bucket_is_listed_without_the_services_host(fleet, environ):
 @LONG
 def test_a_list_without_the_backups_on_an_unreachable_host_fails_after_its_rows(fleet, environ):
     old, new = fleet.hosts
+    create_token(fleet, environ)
     apply(fleet, render("", a=None), "--yes")
     first = save(fleet, old, "a", "1")
     apply(fleet, render("", "h2", a=None), "--yes")
@@ -255,3 +259,107 @@ def test_a_list_without_the_backups_on_an_unreachable_host_fails_after_its_rows(
     fleet.wait(120)
 
     assert first in list_incomplete(old, "a", UnavailableError.exit_code)
+
+
+def move(fleet, environ, location=""):
+    """Move `a` from the first host to the second, and return the ID of a backup on each."""
+    old, new = fleet.hosts
+    create_token(fleet, environ)
+    apply(fleet, render(location, a=None), "--yes")
+    first = save(fleet, old, "a", "1")
+    apply(fleet, render(location, "h2", a=None), "--yes")
+    return first, save(fleet, new, "a", "2")
+
+
+def create_repository(location):
+    repository = location / "fleet.fleet/a"  # The simulated worker writes no files.
+    repository.mkdir(parents=True)
+    (repository / "config").write_text("a repository")
+
+
+@pytest.fixture
+def copy_to(monkeypatch, tmp_path):
+    """Return the option, and skip the downloads, for which the simulated worker has no files."""
+    monkeypatch.setattr(backup, "download_copy", lambda *_: None)
+    monkeypatch.setattr(backup, "download_former_copy", lambda *_: None)
+    return f"--copy-to={tmp_path / 'copy'}"
+
+
+@LONG
+def test_a_list_and_a_copy_fail_without_a_former_host(fleet, environ, copy_to):
+    old, new = fleet.hosts
+    _, second = move(fleet, environ)
+    old.power_off()
+    fleet.wait(120)
+
+    assert second in list_incomplete(new, "a", UnavailableError.exit_code)
+    assert new.stead("fleet", "backup", copy_to).returncode == UnavailableError.exit_code
+
+
+@LONG
+def test_a_copy_from_another_host_is_refused_with_a_token(fleet, environ, copy_to):
+    move(fleet, environ)
+
+    result = fleet.hosts[1].stead("fleet", "backup", copy_to)
+
+    assert result.returncode == UsageError.exit_code
+    assert "h1" in result.stderr
+
+
+@LONG
+@pytest.mark.parametrize("has_directory", [True, False])
+def test_a_host_that_has_never_run_the_service_is_not_needed(
+    fleet, tmp_path, copy_to, has_directory
+):
+    host, other = fleet.hosts
+    location = str(tmp_path / "backups") if has_directory else ""
+    apply(fleet, render(location, a=None), "--yes")
+    first = save(fleet, host, "a", "1")
+    run(host, "fleet", "backup", copy_to)
+    other.power_off()
+    fleet.wait(120)
+
+    assert first in list_ids(host, "a")
+    run(host, "fleet", "backup", copy_to)
+
+
+@LONG
+def test_a_former_host_that_has_shared_the_directory_is_not_needed(fleet, environ, tmp_path):
+    old, new = fleet.hosts
+    create_repository(tmp_path / "backups")
+    ids = move(fleet, environ, str(tmp_path / "backups"))
+    del environ["STEAD_SUP_TOKEN"]
+
+    assert set(ids) <= set(list_ids(new, "a"))
+    old.power_off()
+    fleet.wait(120)
+    assert set(ids) <= set(list_ids(new, "a"))
+
+
+@LONG
+def test_hosts_of_the_previous_version_list_their_own_backups(
+    fleet, environ, tmp_path, monkeypatch
+):
+    create_token(fleet, environ)
+    document = tomllib.loads(render(str(tmp_path / "backups"), a=None))
+    document["hosts"]["h2"] = ["db"]
+    apply(fleet, dumps(document), "--yes")
+    run(fleet.hosts[0], "fleet", "backup")
+    ids = list_ids(fleet.hosts[0], "a")
+    monkeypatch.delitem(HANDLERS, "data source")
+    monkeypatch.setattr(host_reports, "read_member_version", lambda *_: "0.5.0")
+
+    assert ids
+    assert list_ids(fleet.hosts[0], "a") == ids
+
+
+@LONG
+def test_a_former_name_without_backups_in_the_directory_needs_no_key(fleet, environ, tmp_path):
+    host, location = fleet.hosts[0], str(tmp_path / "backups")
+    apply(fleet, render("", a=None), "--yes")
+    first = save(fleet, host, "a", "1")
+    apply(fleet, render(location, b="a"), "--yes")
+    second = save(fleet, host, "b", "2")
+    environ["STEAD_BACKUP_KEY"] = "1" * 64
+
+    assert {first, second} <= set(list_ids(host, "b"))

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from stead.apply import plan_inputs
+from supervisor.fleet.core import host_reports
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.zero_downtime import overlap
 from tests.support.sim.fleet import fleet_files
@@ -76,6 +77,19 @@ def test_only_a_watched_site_without_a_stated_batch_skips_the_turns(
     release = fleet.publish("t/web/2", new_files)
     apply(fleet, build_file(release, keys), "--yes")
     assert (measure_spread(fleet, release) < 5) == is_at_once
+
+
+def test_hosts_take_turns_while_any_member_has_the_previous_version(fleet, monkeypatch):
+    apply(fleet, build_file(fleet.publish("t/web/1", OVERLAP), SITE), "--yes")
+    old_id = fleet.hosts[2].internals.sys.member_id
+
+    def read_version(_, member):
+        return "0.5.0" if member.hex() == old_id else "0.6.0"
+
+    monkeypatch.setattr(host_reports, "read_member_version", read_version)
+    release = fleet.publish("t/web/2", OVERLAP)
+    apply(fleet, build_file(release, SITE), "--yes")
+    assert measure_spread(fleet, release) >= 5
 
 
 def test_a_release_that_crashes_everywhere_stops_no_old_instance(fleet):
