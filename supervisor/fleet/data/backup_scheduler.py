@@ -375,10 +375,11 @@ class ServiceBackups:
         checkpoint, is_on_host = await self._begin_checkpoint(view), view.backup_place == HOST_PLACE
         state = self._build_report(view, service).state
         digest = HOST_PLACE if is_on_host else self._compute_digest(view, service)
+        location = read_location(self._host, view.declaration.backups, self._name)
         task = BackUp(
             service=self._name,
             kind=get_kind(service.run.prepared),
-            location=read_location(self._host, view.declaration.backups, self._name),
+            location=location,
             generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
             owner=checkpoint.owner,
             checkpoint=checkpoint.number,
@@ -393,10 +394,10 @@ class ServiceBackups:
             dumped=state.dumped,
             login=self.find_archive_login(view, service),
         )
-        await self._record_store(view.records, task.location.place)
+        await self._record_store(view.records, location.place)
         await run_task(self._host, task, say)
         view.records.save(self._name, settings_digest=digest)
-        await self._record_store(view.records, task.location.place)  # It may be a new repository.
+        await self._record_store(view.records, location.place)  # It may be a new repository.
 
     async def _record_store(self, records: DataRecords, place: str) -> None:
         stores = records.get(self._name).written_stores

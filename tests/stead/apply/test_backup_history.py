@@ -7,7 +7,7 @@ import pytest
 
 from hart.toml import dumps
 from stead.cli.fleet import backup
-from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.fleet.core import host_reports
 from supervisor.model.backups.source_paths import get_transfers_dir
@@ -363,3 +363,13 @@ def test_a_former_name_without_backups_in_the_directory_needs_no_key(fleet, envi
     environ["STEAD_BACKUP_KEY"] = "1" * 64
 
     assert {first, second} <= set(list_ids(host, "b"))
+
+
+@LONG
+def test_an_apply_fails_for_data_that_cannot_be_backed_up(fleet):
+    fleet.data_worker.problem = "needs restic"
+    apply(fleet, text := render("", a=None), "--yes")
+    (get_data_dir(fleet.hosts[0], "a") / "1").touch()
+    fleet.wait(60)
+
+    apply(fleet, text, "--yes", code=ServiceError.exit_code)
