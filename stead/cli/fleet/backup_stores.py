@@ -37,8 +37,6 @@ from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import Access, BackupSource, Catalog
 
-__all__ = ["is_on_hosts"]  # restore_sources.py imports it from here.
-
 
 class Store(Struct, frozen=True, kw_only=True):
     ring: Ring

@@ -43,7 +43,6 @@ from stead.cli.fleet.backup_stores import (
     choose_catalog,
     choose_reader,
     find_fleet_key,
-    is_on_hosts,
     list_names,
     read_operator_access,
 )
@@ -64,6 +63,7 @@ from steadlib.errors import (
 from steadlib.files import translate_os_errors
 from supervisor.fleet.core.declaration import DeclaredData, FormerName
 from supervisor.model.backups.moments import describe_moment
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import BackupSource, Catalog, Stage
 from supervisor.model.spec.spec import validate_service_name
 
