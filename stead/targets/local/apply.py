@@ -79,7 +79,7 @@ def apply_locally(fleet: FleetFile, options: ApplyOptions) -> int:
     uses_own_depot = not fleet.depot_url or len(fleet.plans) == len(fleet.services)
     if not options.dry_run:
         machine.create_directory()
-        prepare_backups(fleet, machine, is_rollback=options.may_undo)
+        prepare_backups(fleet, machine, is_rollback=options.is_rollback)
         machine.start_supervisor()
         if uses_own_depot:
             machine.depot.start()
