@@ -22,8 +22,9 @@ RAW_ACCESS = re.compile(
 EXEMPT_DIRECTORIES = ("gossip/", "ring/lock/", "api/lock/")
 EXEMPT_FILES = {
     "fleet/core/host_reports.py",  # It checks permits, and names the hosts without one.
-    "fleet/data/records.py",  # Only ring_view.py reads its reports.
     "fleet/data/ring_view.py",  # It checks permits, but lets any host prevent data loss.
+    "fleet/data_facts.py",  # Only ring_view.py and restore_trial.py read its reports.
+    "fleet/restore_trial.py",  # It checks permits.
     "fleet/secrets/certificate_authority.py",  # It reads no facts, and only chooses a writer.
     "health/check_scheduler.py",  # A request can only make the hosts repeat their checks.
     "model/groups/fact_view.py",

@@ -6,19 +6,14 @@ import fcntl
 import os
 import time
 from collections.abc import Callable
-from typing import Final
-
-_held_paths: Final[set[str]] = set()
 
 
 def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> None:
     """Block until the lock is acquired. The kernel releases it when this process exits.
 
     `owner_description` describes this process. It is stored in the lock file for waiting processes
-    to report. A process that already holds the lock does not wait for itself.
+    to report.
     """
-    if path in _held_paths:
-        return
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     reported_owner = ""
     while True:
@@ -31,6 +26,5 @@ def take_lock(path: str, owner_description: str, report: Callable[[str], None]) 
                 report(f"waiting for {current_owner}")
                 reported_owner = current_owner
             time.sleep(0.1)
-    _held_paths.add(path)
     os.ftruncate(descriptor, 0)
     os.pwrite(descriptor, owner_description.encode(), 0)

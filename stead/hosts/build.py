@@ -116,7 +116,9 @@ class Builder:
         if the project has none. Raise UsageError if a host's glibc is too old for the release.
         """
         lock_path = f"{self._build_dir}/{self._source.name}.lock"
-        self.agent.call(Lock("another build of this application", lock_path), told=say)
+        if lock_path not in self.agent.locked_paths:
+            self.agent.call(Lock("another build of this application", lock_path), told=say)
+            self.agent.locked_paths.add(lock_path)
         self.prepare_plan()
         self._source.check_plan()
         image = read_plan_outline(self._source.directory).image

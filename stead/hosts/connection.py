@@ -94,6 +94,8 @@ class Agent:
         self.id = hello.id
         self.supports_replaced_data = REPLACED_DATA in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
+        # The agent keeps each lock until it exits, and would wait for itself if it took one twice.
+        self.locked_paths: set[str] = set()
 
     def offer_signing(self, sign: SignForAgent) -> None:
         """Let the agent ask for the operator's signature during later operations."""

@@ -22,10 +22,10 @@ from supervisor.api.host import Host
 from supervisor.fleet.core.data_reports import LocalData, WrittenStores
 from supervisor.fleet.core.document import pack, unpack
 from supervisor.fleet.data.records import DataRecords
-from supervisor.gossip.record_types import fact_prefix
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from supervisor.model.backups.source_paths import is_on_hosts, locate_repository
 from supervisor.model.backups.tasks import BackupSource, get_private_dir
+from supervisor.model.groups.fact_view import read_host_fact
 
 STORES_FACT: Final = "backup-stores"
 CONFIG_MAX: Final = 4 * KIB  # restic's `config` file has about 150 bytes.
@@ -77,7 +77,7 @@ def read_published_stores(host: Host) -> dict[str, WrittenStores | None]:
     """Return the stores by member ID. None stands for a list that is too long or unreadable."""
     stores: dict[str, WrittenStores | None] = {}
     for member in host.records.find_members_with_fact(STORES_FACT):
-        fact = host.records.get(fact_prefix(member) + STORES_FACT)
+        fact = read_host_fact(host.records, member, STORES_FACT)
         if fact is not None and fact.body is not None:
             try:
                 stores[member.hex()] = unpack(fact.body, dict[str, dict[str, str]])

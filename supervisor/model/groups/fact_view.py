@@ -25,6 +25,7 @@ HOST_FACTS: Final = frozenset(
         # These describe only their author.
         *(
             "at-risk",
+            "backup-stores",
             "certificate",
             "ec2",
             "host",

@@ -63,7 +63,7 @@ def test_required_glibc_is_checked_before_anything_is_installed(
     monkeypatch.setattr(connect, "programs", installer)
     monkeypatch.setattr(connect, "choose_builder", lambda *_: None)
     monkeypatch.setattr(connect, "get_host_glibc", lambda: "2.41")
-    agent = MagicMock(call=respond, is_remote=False)
+    agent = MagicMock(call=respond, is_remote=False, locked_paths=set())
     monkeypatch.setattr(build, "Agent", lambda *_, **_options: agent)
 
     def deploy() -> None:
@@ -76,6 +76,7 @@ def test_required_glibc_is_checked_before_anything_is_installed(
         assert (raised.value.data["needed"], raised.value.data["here"]) == ("2.36", "2.34")
     else:
         deploy()
+        deploy()  # A second builder uses the same agent, as after an image has got its volumes.
     assert installer.install.called == (glibc != "2.34")
     # Either way, the builder is locked only once.
     assert requests.count(Lock) == 1
