@@ -147,7 +147,7 @@ def run_restore(
     hosts = context.hosts
     old_record = hosts.project_record
     with restore.discard_staged_on_exit(hosts):
-        search = restore.Search(hosts, options)
+        search = restore.search_with_newest_files(hosts, options)
         backup = search.open_backup()
         check_can_deploy(hosts, deployment, context.request)
         if not context.request.force and "hosts" not in context.checkout.changed_keys:
@@ -233,7 +233,8 @@ def stage_intact_backup(
     """Stage the backup, or the next best one for as long as the sources are damaged."""
     while True:
         try:
-            return backup, restore.stage_backup(hosts, options, search.sources, backup, package)
+            staged = restore.stage_backup(hosts, options, search.sources, backup, package)
+            return backup.adjust_to(staged), staged
         except SteadError as error:
             search.avoid_damage(error)
         backup = search.open_backup()

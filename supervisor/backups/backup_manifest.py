@@ -48,6 +48,7 @@ class StagedBackup(BackupSettings, kw_only=True):
     differences: list[str] = []
     version_changes: list[str] = []  # The databases that get another major version.
     replayed_until: float = 0.0  # The moment of PostgreSQL's data, if it came from the log.
+    has_later_files: bool = False  # Whether a later backup has completed the files.
     log_notes: list[str] = []
 
     def list_problems(self, *, is_complete: bool) -> list[str]:

@@ -16,8 +16,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from itertools import batched
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final
 
 from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.files import make_dirs
@@ -51,6 +52,7 @@ SELINUX_LABEL: Final = "security.selinux"
 COPIES_DIR: Final = "copies"  # The directory in a backup that has its settings and dumps.
 # The prefix with which restic echoes all ssh output, including login banners.
 SSH_PREFIX: Final = "subprocess ssh:"
+PATTERNS_MAX: Final = 2000  # With an average of 1000 bytes, they fit into one command line.
 DETAIL_MAX: Final = 300  # The maximum length of the output that an error message quotes.
 
 
@@ -125,6 +127,11 @@ class Repository:
         """Return the private directory of the host that has made a listed backup."""
         paths = map(Path, self._paths[snapshot.restic_id])
         return next(path.parent for path in paths if path.name == COPIES_DIR)
+
+    def has_data_directory(self, snapshot: Snapshot) -> bool:
+        """Return whether a listed backup has files of a service, and not only dumps."""
+        saved_dir = self.find_saved_dir(snapshot)
+        return any(Path(path).parent != saved_dir for path in self._paths[snapshot.restic_id])
 
     def resolve(self, backup_id: str) -> str:
         """Return restic's name for a backup, which differs from its ID if it is a copy."""
@@ -217,21 +224,44 @@ class Repository:
 
     def download(self, snapshot: str, path: Path, target: Path, guard: DiskGuard) -> Path:
         """Restore one path of a backup under `target`, verify it and return its path."""
+        self._restore(snapshot, [escape_pattern(path)], target, guard)
+        if not (restored := target / path.relative_to("/")).exists():
+            raise NotFoundError(
+                f"backup {snapshot}", f"does not contain {path}", next="choose another backup"
+            )
+        return restored
+
+    def write_listing(self, snapshot: str, path: Path, output: IO[bytes], guard: DiskGuard) -> None:
+        """Write a line of JSON for each entry under a path of a backup."""
+        options = ["--json", "--recursive", "--no-cache", "--no-lock"]
+        self.run("ls", *options, self.resolve(snapshot), str(path), guard=guard, stdout=output)
+
+    def download_files(
+        self, snapshot: str, paths: Iterable[Path], target: Path, guard: DiskGuard
+    ) -> None:
+        """Restore and verify files from a listing, with their parents, under `target`.
+
+        A listing replaces the bytes of a name that are not UTF-8, so each matches any character.
+        """
+        patterns = (
+            escape_pattern(path).replace("\N{REPLACEMENT CHARACTER}", "?") for path in paths
+        )
+        for batch in batched(patterns, PATTERNS_MAX, strict=False):
+            self._restore(snapshot, batch, target, guard)
+
+    def _restore(
+        self, snapshot: str, patterns: Sequence[str], target: Path, guard: DiskGuard
+    ) -> None:
         # The cache could hide corruption in the repository, or retain corrupt data after a repair.
         options = ["--no-cache", "--no-lock", "--verify", *list_label_options(target)]
         self.run(
             "restore",
             *options,
             f"--target={target}",
-            f"--include={escape_pattern(path)}",
+            *(f"--include={pattern}" for pattern in patterns),
             self.resolve(snapshot),
             guard=guard,
         )
-        if not (restored := target / path.relative_to("/")).exists():
-            raise NotFoundError(
-                f"backup {snapshot}", f"does not contain {path}", next="choose another backup"
-            )
-        return restored
 
     def check(self, *options: str) -> None:
         """Raise UnavailableError if a file that some backup needs is missing or truncated."""

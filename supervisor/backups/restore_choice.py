@@ -8,7 +8,7 @@ Each restore or move begins a new *generation* of the data, and a later one has 
 the log to replay onto it. A backup that `needs_log` has no dump of PostgreSQL.
 
     Goal                  Files                         PostgreSQL
-    at = a moment         the last backup before it     the log up to that moment
+    at = a moment         the backups around it         the log up to that moment
     at = LATEST, a move   the newest backup             the end of the log, if that is newer
     otherwise             the named or newest backup    its dump, or else the log up to its time
 """
@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import log_catalog, newest_backup
 from supervisor.backups.log_catalog import LogEntry, LogRange, Recovery
-from supervisor.backups.snapshots import Snapshot
+from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.model.backups import generations
 from supervisor.model.backups.moments import LATEST, describe_moment
 
@@ -89,7 +89,8 @@ class ChosenLog(Struct, frozen=True):
 class Choice(Struct, frozen=True, kw_only=True):
     """A backup, and where PostgreSQL comes from: the log, an earlier dump or the backup itself.
 
-    `is_short` means that the log does not reach the moment that the backup needs.
+    `is_short` means that the log does not reach the moment that the backup needs. `later` is in
+    the same source, and has the files that were written between the backup and the goal's moment.
     """
 
     source: Source
@@ -97,6 +98,7 @@ class Choice(Struct, frozen=True, kw_only=True):
     log: ChosenLog | None = None
     earlier_dump: Snapshot | None = None
     is_short: bool = False
+    later: LaterBackup | None = None
 
     @property
     def database_moment(self) -> float:
@@ -301,7 +303,7 @@ def approach_moment(
 def choose_moment(
     sources: Sequence[Source], backup_sources: Sequence[Source], goal: Goal, moment: float
 ) -> Choice:
-    """Return the log at a moment and the last backup before it. Without a log, return a dump."""
+    """Return the log at a moment and the backups around it. Without a log, return a dump."""
     log = find_log_at(sources, moment)
     snapshots = list_snapshots(backup_sources)
     earlier = [snapshot for snapshot in snapshots if snapshot.at <= moment]
@@ -323,7 +325,27 @@ def choose_moment(
         # nearest one: that generation's first, else the last before the moment, else the oldest.
         own = [snapshot for snapshot in snapshots if snapshot.generation == generation]
         backup = (own or earlier[-1:] or snapshots)[0]
-    return Choice(source=find_holder(backup_sources, backup), backup=backup, log=log)
+    chosen = Choice(source=find_holder(backup_sources, backup), backup=backup, log=log)
+    return chosen if goal.backup_id else add_later_backup(chosen, backup_sources, moment)
+
+
+def add_later_backup(chosen: Choice, sources: Sequence[Source], moment: float) -> Choice:
+    """Add the first backup of the same data after a moment, from a source that has both."""
+    backup = chosen.backup
+    if backup.at >= moment:
+        return chosen
+    candidates = [
+        (snapshot, source)
+        for source in sources
+        if any(other.id == backup.id for other in source.snapshots)
+        for snapshot in source.snapshots
+        if (snapshot.generation, snapshot.owner) == (chosen.generation, backup.owner)
+        and snapshot.at > moment
+    ]
+    if not candidates:
+        return chosen
+    first, source = min(candidates, key=lambda candidate: rank_backup(candidate[0]))
+    return replace(chosen, source=source, later=LaterBackup(first.id, moment, first.is_complete))
 
 
 def is_replaced(sources: Sequence[Source], goal: Goal, generation: int, moment: float) -> bool:

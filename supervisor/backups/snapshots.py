@@ -59,6 +59,17 @@ class Snapshot(Struct, frozen=True, kw_only=True):
         return self.writer.partition("@")[0]
 
 
+class LaterBackup(Struct, frozen=True):
+    """The first backup after a restored moment, which has the files that were written until then.
+
+    Unless it `is_complete`, it may lack some of them.
+    """
+
+    id: str
+    moment: float
+    is_complete: bool = True
+
+
 class ListedBackup(Struct, kw_only=True):
     """A backup in a listing. `at` is its Unix time, and `host` is the host that made it."""
 

@@ -41,7 +41,7 @@ from steadlib.errors import (
     UnavailableError,
 )
 from steadlib.messages import from_plain
-from supervisor.backups import databases, kept_packages
+from supervisor.backups import databases, kept_packages, later_files
 from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.data_directory import DataDirectory, chown_tree
 from supervisor.backups.data_set import DataSet
@@ -57,6 +57,7 @@ from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_catalog import Recovery
 from supervisor.backups.programs import ProgramRunner
 from supervisor.backups.restic import COPIES_DIR, Repository
+from supervisor.backups.snapshots import LaterBackup
 from supervisor.client.local_root import ROOT
 
 BACKUP_FORMAT: Final = 3  # The newest format that can be read. A format 1 backup records none.
@@ -74,7 +75,8 @@ class StagingArea:
     `saved_dir` is the data set's private directory as it was on the host that made the backup.
     `origin` is the data set that made the backup, if that had another name. With `is_copy`, the
     original may still run, as in another environment. PostgreSQL's data comes
-    from `log` or from the backup `dump_snapshot`, if one of them is set.
+    from `log` or from the backup `dump_snapshot`, if one of them is set. The backup `later`
+    completes the application's files.
     """
 
     data: DataSet
@@ -84,6 +86,7 @@ class StagingArea:
     is_copy: bool = False
     log: tuple[LogRepository, Recovery] | None = None
     dump_snapshot: str = ""
+    later: LaterBackup | None = None
 
     @property
     def directories(self) -> list[DataDirectory]:
@@ -128,7 +131,7 @@ class StagingArea:
         backup's isolation, which selects the users of services that are not loaded yet.
 
         The result begins as the backup's manifest. The methods below read the manifest's fields,
-        and add their outcome: `version_changes`, `replayed_until` and `log_notes`.
+        and add their outcome: `version_changes`, `replayed_until`, `has_later_files` and `log_notes`.
         """
         downloads = self._begin()
         copies_dir = self._download_copies(source, backup_id, downloads)
@@ -228,7 +231,7 @@ class StagingArea:
         copies_dir: Path,
         packages: Mapping[str, str] | None,
     ) -> list[str]:
-        """Download the saved data directories, and describe any SQLite databases that differ."""
+        """Download the saved data directories, and describe what differs from the backups."""
         differences: list[str] = []
         for saved_name, saved_path in staged.folders.items():
             # A backup from another environment has that project's service names. For example, the
@@ -238,6 +241,7 @@ class StagingArea:
                 continue
             data = self._download_directory(source, backup_id, name, Path(saved_path))
             if name == self.data.files_service:
+                differences += self._add_later_files(source, saved_name, data, staged)
                 differences += sqlite.restore_copies(copies_dir / "sqlite", data, staged.sqlite)
             if packages is not None:
                 package = databases.find_package(name, packages[name])
@@ -249,6 +253,31 @@ class StagingArea:
                     )
                     staged.version_changes += major_versions.adopt_data(runner, package, data)
         return differences
+
+    def _add_later_files(
+        self, source: Repository, saved_name: str, data: Path, staged: StagedBackup
+    ) -> list[str]:
+        """Complete a staged directory from the later backup, or describe why that is impossible."""
+        if (later := self.later) is None:
+            return []
+        downloads = self.data.directory / self.purpose / "later"
+        manifest_path = self.saved_dir / COPIES_DIR / "settings.json"
+        try:
+            path = source.download(later.id, manifest_path, downloads, DiskGuard(downloads.parent))
+            manifest = _read_manifest(path.parent, later.id)
+            if saved_name not in manifest.folders:
+                return []
+            saved_path, sqlite_names = (
+                Path(manifest.folders[saved_name]),
+                [*staged.sqlite, *manifest.sqlite],
+            )
+            downloaded = later_files.download(source, later, saved_path, data, sqlite_names)
+        except (NotFoundError, UnavailableError) as error:
+            return [f"the newer files in backup {later.id} cannot be read ({error.cause})"]
+        if downloaded is not None:
+            later_files.merge(downloaded, data)
+        staged.has_later_files = True
+        return []
 
     def _download_directory(
         self, source: Repository, backup_id: str, name: str, saved_path: Path

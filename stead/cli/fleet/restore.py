@@ -44,13 +44,13 @@ from stead.plan import restore_plan
 from stead.plan.restore_plan import RestorePart, RestorePlan
 from stead.plan.ring_state import RingState
 from steadlib.cli import declare
-from steadlib.cli.console import show_json
+from steadlib.cli.console import say, show_json
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import ConflictError, NotFoundError, UsageError
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.fleet.core.status_types import FleetRevision
-from supervisor.fleet.data.messages import RestoreService
+from supervisor.fleet.data.messages import BackUpService, RestoreService
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.tasks import RestorePoint
@@ -80,7 +80,8 @@ lazy from stead.cli.fleet.rollback import prepare_return
 @click.option(
     "--at",
     metavar="TIME|latest",
-    help="Restore PostgreSQL to this moment, or other data from the last backup before it. "
+    help="Restore PostgreSQL and files to this moment, and other databases to the last backup "
+    "before it. "
     "Examples: 10m, 14:05 (UTC), '14:05 Europe/Berlin'.",
 )
 @click.option(
@@ -231,9 +232,10 @@ class PartChooser:
             at=LATEST if request.is_latest else request.at,
             allows_differences=request.allows_differences,
         )
-        source = self._cleanup.enter_context(open_source(ring, state, wish, self._sources))
-        request = replace(request, source=source)
-        point = ring.send_to(host, replace(request, dry_run=True))
+        request, point = self._preview(request, wish)
+        if self._can_save_missing_files(name, point):
+            self._back_up(name, host)
+            request, point = self._preview(request, wish)
         if wish.at is None:  # A newer backup may be made while the operator is reading.
             request = replace(request, backup_id=point.backup_id)
         subject = name
@@ -241,6 +243,28 @@ class PartChooser:
             subject = f"{name} on {state.name_members([host])[0]}"
         part = RestorePart(host=host, request=request, subject=subject, source=point.describe())
         return part, point
+
+    def _preview(self, request: RestoreService, wish: Wish) -> tuple[RestoreService, RestorePoint]:
+        """Return the request with its source, and the data that it would restore."""
+        opening = open_source(self._ring, self._state, wish, self._sources)
+        request = replace(request, source=self._cleanup.enter_context(opening))
+        return request, self._ring.send_to(wish.host, replace(request, dry_run=True))
+
+    def _can_save_missing_files(self, service: str, point: RestorePoint) -> bool:
+        """Return whether only the live data has the files since the chosen backup."""
+        status = get_status(self._state, service)
+        is_own = self._sources in (SourceOptions(), SourceOptions(service=service))
+        is_live = is_own and point.generation == status.generation and not status.emptied_on
+        return is_live and bool(point.missing_until) and not point.later_backup_id
+
+    def _back_up(self, service: str, restoring_host: str) -> None:
+        is_separate = has_separate_data(self._state, service)
+        say(f"backing up {service}, to keep the files that were written since its last backup")
+        try:
+            host = restoring_host if is_separate else choose_host(self._state, service)
+            self._ring.send_to(host, BackUpService(service=service))
+        except SteadError as error:  # The plan names the files that are missing then.
+            say(f"the backup has failed: {error}")
 
 
 def restore_with_revision(

@@ -36,7 +36,7 @@ from stead.project.agent_protocol.replies import (
 from stead.project.backups.cutover_rules import Outcome
 from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.log_catalog import Recovery
-from supervisor.backups.snapshots import ListedBackup
+from supervisor.backups.snapshots import LaterBackup, ListedBackup
 from supervisor.features.projects.record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 
@@ -298,6 +298,7 @@ class StageBackup(Operation[StagedBackup], tag="stage_backup"):
     # PostgreSQL's data can come from the log, or from the dump in another backup.
     log: tuple[RepositoryAccess, Recovery] | None = None
     dump_snapshot: str = ""
+    later: LaterBackup | None = None
 
 
 class DiscardStaged(Operation[None], tag="discard_snapshot"):

@@ -11,14 +11,14 @@ from stead.clones import compare_commits
 from stead.hosts import restore_time
 from stead.project.hosts import Hosts
 from stead.project.restoring import moments
-from stead.project.restoring.restore import Backup, RestoreOptions, list_keys
+from stead.project.restoring.restore import Backup, RestoreOptions, lacks_files, list_keys
 from stead.project.restoring.sources import Sources, find_data_holder
 from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
 from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import list_ranges
 from supervisor.features.projects.record import Deployment
-from supervisor.model.backups.moments import describe_moment
+from supervisor.model.backups.moments import describe_missing_files, describe_moment
 
 
 def resolve_release(
@@ -91,7 +91,12 @@ def describe_moments(
         if kind in BACKING_SERVICES:
             title = BACKING_SERVICES[kind].title
         source = f"backup {backup.id} in {chosen.source.name}"
-        if kind == "postgresql" and chosen.log:
+        if kind == "files" and chosen.later and chosen.later.is_complete:
+            others = "SQLite databases" if options.origin else "settings and SQLite databases"
+            lines.append(f"{others} as of {describe_moment(chosen.backup.at)}, from {source}")
+            title = "files"
+            source = f"backups {backup.id} and {chosen.later.id} in {chosen.source.name}"
+        elif kind == "postgresql" and chosen.log:
             part = "the end of the log" if chosen.log.recovery.at is None else "the log"
             source = f"{part} in {chosen.log.source.name}"
         elif kind == "postgresql" and chosen.earlier_dump:
@@ -100,6 +105,9 @@ def describe_moments(
         is_open = kind == "postgresql" and chosen.log and chosen.log.recovery.at is None
         later = " or later" if is_open and not replayed_until else ""
         lines.append(f"{title} as of {describe_moment(moment)}{later}, from {source}")
+        if kind == "files" and options.at and lacks_files(chosen, options):
+            gap = describe_missing_files(moment, options.at, is_partial=chosen.later is not None)
+            lines[-1] += f"; {gap}"
     return lines
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from stead.hosts import local_backup_keys, restore_time
 from stead.hosts.backup_access import BUCKET_ADVICE
@@ -85,11 +86,18 @@ class Backup(Struct, frozen=True, kw_only=True):
         origin = f" (made on {snapshot.host})" if snapshot.host else ""
         return f"backup {self.id} from {clock.format_timestamp(snapshot.at)}{origin}"
 
+    def adjust_to(self, staged: StagedBackup) -> Backup:
+        """Return this backup without a later one whose files could not be staged."""
+        choice = self.choice if staged.has_later_files else replace(self.choice, later=None)
+        return replace(self, choice=choice)
+
     def list_moments(self, replayed_until: float = 0) -> dict[str, float]:
         """Return the moment to which the files and each kind of database return."""
         kinds = [kind for kind in self.made_with.groups if kind != "memcached"]
         snapshot = self.choice.backup
         by_kind = {"files": snapshot.at} | dict.fromkeys(kinds, snapshot.dumped_at)
+        if (later := self.choice.later) and later.is_complete:
+            by_kind["files"] = later.moment
         if self.choice.log or self.choice.earlier_dump:
             by_kind["postgresql"] = replayed_until or self.choice.database_moment
         return by_kind
@@ -236,6 +244,29 @@ class Search:
         self.chosen = other
 
 
+def search_with_newest_files(hosts: Hosts, options: RestoreOptions) -> Search:
+    """Choose the data, after a new backup if only the live data has the files until the moment."""
+    search = Search(hosts, options)
+    chosen, holder = search.chosen, find_data_holder(hosts)
+    is_own = options.origin is None and options.local_copy is None
+    is_live = is_own and chosen.generation == hosts.project_record.generation
+    if holder is None or not is_live or chosen.later or not lacks_files(chosen, options):
+        return search
+    holder.say("making a backup, to keep the files that were written since the last one")
+    try:
+        backups.run_backup(hosts, holder)
+    except SteadError as error:  # The plan names the files that are missing then.
+        holder.say(f"the backup has failed: {error}")
+    return Search(hosts, options)
+
+
+def lacks_files(chosen: restore_choice.Choice, options: RestoreOptions) -> bool:
+    """Return whether the chosen files end before the moment that they should reach."""
+    if options.at is None or options.at == LATEST or options.backup_id:
+        return False
+    return chosen.backup.at < options.at and not (chosen.later and chosen.later.is_complete)
+
+
 def list_keys(origin: Hosts, options: RestoreOptions) -> list[str]:
     service = origin.project.service
     host_keys = map_concurrently(origin.connected, lambda host: host.call(BackupKey(service)))
@@ -354,6 +385,7 @@ def stage_backup(
             origin=backup.access.origin if options.origin else "",
             log=log_access,
             dump_snapshot=dump.id if dump else "",
+            later=backup.choice.later,
         ),
         told=host.say,
     )

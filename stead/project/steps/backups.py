@@ -7,7 +7,7 @@ location `place`, and the schedule `backup_at`.
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from typing import Final
 
 from stead.hosts import local_backup_keys, running_jobs
@@ -32,7 +32,13 @@ from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.keys import generate_key
-from supervisor.model.messages.service import LoadOptions, LoadService, StartService, UnloadService
+from supervisor.model.messages.service import (
+    LoadOptions,
+    LoadService,
+    StartService,
+    StopService,
+    UnloadService,
+)
 from supervisor.model.spec.spec import JobMode
 from supervisor.model.storage.project_paths import BACKUP_PACKAGE
 
@@ -172,6 +178,18 @@ def schedule_backups(hosts: Hosts) -> None:
     state, now_s = read_backup_state(hosts)
     if warning := get_backup_warning(hosts, state, now_s):
         warn(f"{warning}; next: {project.format_command('backup')}")
+
+
+def run_backup(hosts: Hosts, host: Host) -> None:
+    """Make a backup on a host that has the job, even if `stead down` has stopped that."""
+    job = get_job_name(hosts.project.service)
+    if job not in host.services:
+        return
+    with ExitStack() as cleanup:
+        if host.services[job].desired == "down":
+            host.send(StartService(name=job, wait_s=0))
+            cleanup.callback(host.send, StopService(name=job))
+        host.call(RunJob(job, []))
 
 
 def repeat_backup(hosts: Hosts) -> None:

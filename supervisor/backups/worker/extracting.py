@@ -1,7 +1,8 @@
 """Copy what one restore needs into a new repository, for a host that cannot read the source.
 
-This *extract* has either one backup, or a base backup of PostgreSQL with the log to replay. Its key
-opens nothing else, so the receiving host never learns the key of the source.
+This *extract* has either one backup and any later one that completes its files, or a base backup of
+PostgreSQL with the log to replay. Its key opens nothing else, so the receiving host never learns
+the key of the source.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ def extract(task: Extract) -> None:
         make_dirs(directory, mode=0o700)
         path = directory / TRANSFERRED_REPOSITORY
         if selection.backup is not None:
-            _copy(source.backups, [selection.backup.restic_id], path, task.key)
+            ids = [selection.backup.restic_id]
+            if selection.later and source.backups.has_data_directory(selection.backup):
+                ids.append(source.backups.resolve(selection.later.id))
+            _copy(source.backups, ids, path, task.key)
             return
         assert selection.recovery is not None
         recovery = selection.recovery

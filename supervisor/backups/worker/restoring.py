@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
@@ -34,7 +35,7 @@ from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_catalog import LogEntry, Recovery
 from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.restic import COPIES_DIR, Repository
-from supervisor.backups.snapshots import Snapshot
+from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
 from supervisor.backups.worker.sources import Repositories, open_source
 from supervisor.backups.worker.task_data_set import (
@@ -172,10 +173,11 @@ def _read_backup(
 
 
 class Selection(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the data comes from: the log, or else a backup."""
+    """Where the data comes from: the log, or else a backup, whose files `later` completes."""
 
     recovery: Recovery | None = None
     backup: Snapshot | None = None
+    later: LaterBackup | None = None
 
     def describe(self, newest_generation: int) -> RestorePoint:
         at = self.backup.dumped_at if self.backup else 0.0
@@ -187,6 +189,19 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
             generation=chosen.generation if (chosen := self.recovery or self.backup) else 0,
             newest_generation=newest_generation,
         )
+
+
+def describe_files(point: RestorePoint, task: Stage, selection: Selection) -> RestorePoint:
+    """Add the moment that the files reach, and the period whose files are missing."""
+    if task.kind or (backup := selection.backup) is None:
+        return point
+    later = selection.later
+    point = msgspec.structs.replace(point, later_backup_id=later.id if later else "")
+    if later is not None and later.is_complete:
+        return msgspec.structs.replace(point, files_at=later.moment)
+    moment = 0.0 if task.at is None or task.at == LATEST or task.backup_id else task.at
+    missing_until = moment if moment > backup.at else 0.0
+    return msgspec.structs.replace(point, files_at=point.at, missing_until=missing_until)
 
 
 def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> Selection | None:
@@ -222,15 +237,20 @@ def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> S
         raise ConflictError(f"backup {chosen.backup.id}", cause, next="to accept that: --partial")
     if chosen.log is not None:
         return Selection(recovery=chosen.log.recovery)
-    return Selection(backup=chosen.earlier_dump or chosen.backup)
+    return Selection(
+        backup=chosen.earlier_dump or chosen.backup, later=None if task.kind else chosen.later
+    )
 
 
-def _select_extracted(repositories: Repositories) -> Selection | None:
+def _select_extracted(task: Stage, repositories: Repositories) -> Selection | None:
     """Return all that an extract has. The host that has made it has already chosen."""
     path = Path(repositories.backups.address).with_name(RECOVERY_FILE)
     if path.exists():
         return Selection(recovery=msgspec.json.decode(path.read_bytes(), type=Recovery))
-    snapshots = repositories.list_snapshots()
+    snapshots = sorted(repositories.list_snapshots(), key=attrgetter("at"))
+    if len(snapshots) > 1 and task.at is not None:
+        later = LaterBackup(snapshots[1].id, task.at, snapshots[1].is_complete)
+        return Selection(backup=snapshots[0], later=later)
     return Selection(backup=snapshots[0]) if snapshots else None
 
 
@@ -238,7 +258,7 @@ def _choose(task: Stage, repositories: Repositories) -> tuple[Selection | None, 
     """Return the data to stage, and the highest generation at the service's own location."""
     source = task.source
     if source is not None and source.is_extract:
-        selection = _select_extracted(repositories)
+        selection = _select_extracted(task, repositories)
     else:
         snapshots = repositories.list_snapshots()
         has_log = task.kind == "postgresql" and (source is not None or not task.is_separate)
@@ -276,14 +296,16 @@ def _stage_from(task: Stage, data: DataSet, repositories: Repositories) -> Resto
             raise _build_other_kind_error(task.service)
         area = replace(area, log=(repositories.log, selection.recovery))
     if task.dry_run:
-        return point
+        return describe_files(point, task, selection)
     directory = data.locate(task.service)
     directory.check_replaceable()
     with data.lock(), area.discard_after_failure():
         staged = _stage_selection(task, area, repositories.backups, selection)
     os.sync()
+    if not staged.has_later_files:
+        selection = msgspec.structs.replace(selection, later=None)
     return msgspec.structs.replace(
-        point,
+        describe_files(point, task, selection),
         at=staged.replayed_until or point.at,
         has_data=not is_data_dir_empty(area.get_staged_path(directory)),
         notes=[*staged.problems, *staged.differences, *staged.log_notes, *staged.version_changes],
@@ -297,7 +319,7 @@ def _stage_selection(
         say("replaying PostgreSQL's log in a new server")
         staged = area.stage_log(databases.find_release(task.service, task.release))
     else:
-        area = replace(area, saved_dir=repository.find_saved_dir(backup))
+        area = replace(area, saved_dir=repository.find_saved_dir(backup), later=selection.later)
         staged = area.stage(repository, backup.id, {task.service: task.release}, say=say)
         if task.source is not None and (task.kind or APPLICATION) not in staged.releases:
             raise _build_other_kind_error(task.service)

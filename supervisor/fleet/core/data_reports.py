@@ -38,7 +38,7 @@ RestoreId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 
 class RestoreSource(Struct, frozen=True, kw_only=True):
-    """A backup, or else a moment in PostgreSQL's log."""
+    """A backup, or else a moment in PostgreSQL's log or between two backups."""
 
     backup_id: str = ""
     at: float | None = None
@@ -96,7 +96,7 @@ def format_restore_token(
     token = REPLACED_PREFIX + (RECOVERED_PREFIX if is_recovery else "") + restore_id
     if point.is_foreign or task.at == inf:
         return token
-    if point.is_from_log and task.at is not None:
+    if (point.is_from_log or point.later_backup_id) and task.at is not None:
         return f"{token}@t{round(task.at * 1e6)}"
     backup_id = point.backup_id or task.backup_id
     return f"{token}@{backup_id[:16]}" if backup_id else token

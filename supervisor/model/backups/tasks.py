@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 
 from hart.root import Root
 from steadlib.messages import from_plain
-from supervisor.model.backups.moments import describe_moment
+from supervisor.model.backups.moments import describe_missing_files, describe_moment
 from supervisor.model.database_usage import DatabaseUsage
 
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
@@ -212,7 +212,10 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
 
     Attributes:
         backup_id: Empty if the data comes only from PostgreSQL's log.
-        at: The moment to which the data returns.
+        at: The moment to which the data returns, except for files with a later `files_at`.
+        files_at: The moment that the files reach, or 0 for a database server.
+        later_backup_id: The backup that has the files which were written after `at`.
+        missing_until: The requested moment, if the files do not reach it.
         generation: The generation to which the data belongs.
         has_data: False if the backup has only settings.
         newest_generation: The highest generation at the service's own location.
@@ -221,6 +224,9 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
 
     backup_id: str
     at: float
+    files_at: float = 0.0
+    later_backup_id: str = ""
+    missing_until: float = 0.0
     host: str = ""
     is_from_log: bool = False
     generation: int = 0
@@ -234,7 +240,17 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
         data = "PostgreSQL's log" if self.is_from_log else f"backup {self.backup_id}"
         host = f" of {self.host}" if self.host else ""
         source = f" ({self.source})" if self.source else ""
-        return f"{data}{host}{source} as of {describe_moment(self.at)}"
+        text = f"{data}{host}{source} as of {describe_moment(self.at)}"
+        if self.missing_until:
+            is_partial = bool(self.later_backup_id)
+            gap = describe_missing_files(self.at, self.missing_until, is_partial=is_partial)
+            return f"{text}; {gap}"
+        if self.later_backup_id:
+            return (
+                f"{text}, and the files other than databases as of "
+                f"{describe_moment(self.files_at)} from backup {self.later_backup_id}"
+            )
+        return text
 
 
 class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):

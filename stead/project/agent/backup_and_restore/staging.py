@@ -38,7 +38,7 @@ def stage_backup(request: StageBackup, channel: Channel) -> StagedBackup:
         log = LogRepository(sources.open_source(request.service, log_access, is_log=True)), recovery
     access = RepositoryAccess(request.origin or request.service, request.place, request.key)
     area = open_area(request.service, request.origin)
-    area = replace(area, log=log, dump_snapshot=request.dump_snapshot)
+    area = replace(area, log=log, dump_snapshot=request.dump_snapshot, later=request.later)
     for directory in area.directories:
         directory.check_replaceable()
     with area.data.lock():

@@ -7,7 +7,7 @@ supervisor. Every task takes time, and can be interrupted before it has any effe
 import asyncio
 import json
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from math import inf
 from unittest.mock import patch
@@ -15,6 +15,8 @@ from unittest.mock import patch
 from msgspec.structs import asdict
 
 from steadlib.errors import DeniedError, NotFoundError, UnavailableError
+from supervisor.backups.snapshots import LaterBackup, Snapshot
+from supervisor.backups.worker.restoring import Selection, describe_files
 from supervisor.base import clock
 from supervisor.base.control.client import ignore
 from supervisor.fleet.data import (
@@ -38,6 +40,7 @@ from tests.support.sim.fleet.shares import Shares, run_in_thread
 
 BACKUP_KEY = {"STEAD_BACKUP_KEY": "0" * 64}
 LOCATION = "s3://bucket/backups"
+WRITTEN_AT = "written at "
 TASK_S = (0.2, 3.0)
 
 
@@ -47,6 +50,7 @@ class Backup:
     at: float
     names: frozenset[str]
     task: tasks.BackUp
+    written_at: dict[str, float] = field(default_factory=dict, compare=False)
 
 
 def get_data_dir(host, service):
@@ -56,6 +60,16 @@ def get_data_dir(host, service):
 
 def list_data(host, service):
     return frozenset(path.name for path in get_data_dir(host, service).glob("[0-9]*"))
+
+
+def write_dated(host, service, name):
+    """Write a file that a restore to any later moment finds. A real mtime is not virtual time."""
+    (get_data_dir(host, service) / name).write_text(f"{WRITTEN_AT}{host.fleet.call(clock.wall)}")
+
+
+def read_write_time(path, default):
+    text = path.read_text() if path.is_file() else ""
+    return float(text.removeprefix(WRITTEN_AT)) if text.startswith(WRITTEN_AT) else default
 
 
 class DataWorker:
@@ -106,7 +120,7 @@ class DataWorker:
             return self._open_place(task.location, task.service)
         if source.transfer:
             directory = get_transfers_dir(get_loop().machine.root) / source.transfer
-            return [self._extracts[source.key, (directory / RECOVERY_FILE).read_text()]]
+            return self._extracts[source.key, (directory / RECOVERY_FILE).read_text()]
         saved = self._open_place(source, source.service)
         return [item for item in saved if source.since <= item.at <= (source.until or inf)]
 
@@ -124,9 +138,9 @@ class DataWorker:
 
     def _back_up(self, machine, task):
         now = clock.wall()
-        self._open(task).append(
-            Backup(next(self._ids), now, list_data(machine, task.service), task)
-        )
+        names, directory = list_data(machine, task.service), get_data_dir(machine, task.service)
+        written_at = {name: read_write_time(directory / name, now) for name in names}
+        self._open(task).append(Backup(next(self._ids), now, names, task, written_at))
         state = BackupState(
             place=task.location.place, since=now, saved=now, tested=now, generation=task.generation
         )
@@ -178,8 +192,20 @@ class DataWorker:
             raise NotFoundError(f"backup {task.backup_id}", "does not exist")
         return matches[-1] if matches else None
 
+    def _choose_later(self, task, chosen):
+        """Return the first backup of the same files after the task's moment, or None."""
+        if task.kind or task.backup_id or task.at is None or chosen is None:
+            return None
+        data = chosen.task.generation, chosen.task.owner
+        same = (
+            item for item in self._open(task) if (item.task.generation, item.task.owner) == data
+        )
+        return next((item for item in same if item.at > task.at), None)
+
     def _extract(self, machine, task):
-        self._extracts[task.key, task.transfer] = self._choose(task.wish)
+        chosen = self._choose(task.wish)
+        backups = filter(None, (chosen, self._choose_later(task.wish, chosen)))
+        self._extracts[task.key, task.transfer] = list(backups)
         (directory := get_transfers_dir(machine.root) / task.transfer).mkdir(parents=True)
         (directory / RECOVERY_FILE).write_text(task.transfer)
 
@@ -187,16 +213,24 @@ class DataWorker:
         if (chosen := self._choose(task)) is None:
             return None
         own = self._open_place(task.location, task.service)
+        names, later = chosen.names, self._choose_later(task, chosen)
+        if later is not None:
+            names |= {name for name, at in later.written_at.items() if at <= task.at}
         if not task.dry_run:
-            self._write_staged(machine, task.service, chosen.names)
-        return tasks.RestorePoint(
+            self._write_staged(machine, task.service, names)
+        point = tasks.RestorePoint(
             backup_id=chosen.id,
             at=chosen.at,
             generation=chosen.task.generation,
-            has_data=bool(chosen.names),
+            has_data=bool(names),
             newest_generation=max((item.task.generation for item in own), default=0),
             is_foreign=task.source is not None,
         )
+        selection = Selection(
+            backup=Snapshot(id=chosen.id, at=chosen.at),
+            later=later and LaterBackup(later.id, task.at),
+        )
+        return describe_files(point, task, selection)
 
     def _write_staged(self, machine, service, names):
         (machine.root.path / f"staged-{service}").write_text(json.dumps(sorted(names)))
