@@ -131,7 +131,8 @@ class StagingArea:
         backup's isolation, which selects the users of services that are not loaded yet.
 
         The result begins as the backup's manifest. The methods below read the manifest's fields,
-        and add their outcome: `version_changes`, `replayed_until`, `has_later_files` and `log_notes`.
+        and add their outcome: `version_changes`, `replayed_until`, `log_notes` and
+        `has_later_files`.
         """
         downloads = self._begin()
         copies_dir = self._download_copies(source, backup_id, downloads)

@@ -2,16 +2,24 @@
 
 import json
 import tomllib
+from unittest.mock import Mock
 
 import pytest
 
 from hart.toml import dumps
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import get_transfers_dir
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
-from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
+from tests.support.sim.fleet.data_worker import (
+    BACKUP_KEY,
+    LOCATION,
+    get_data_dir,
+    list_data,
+    write_dated,
+)
 from tests.support.sim.fleet.fleet_files import add_host, apply, create_token, refuse
 
 pytestmark = pytest.mark.simulation
@@ -71,6 +79,41 @@ def test_a_backup_from_before_two_renames_is_listed_and_restored(fleet, location
     assert {first, second} < set(list_ids(host, "c"))
     assert (restore(host, "c", second), list_data(host, "c")) == (0, {"1", "2"})
     assert (restore(host, "c", first), list_data(host, "c")) == (0, {"1"})
+
+
+@LONG
+@pytest.mark.parametrize("location", [LOCATION, ""])
+def test_a_moment_gets_the_files_that_only_the_live_data_has(fleet, location):
+    host = fleet.hosts[0]
+    apply(fleet, render(location, a=None), "--yes")
+    save(fleet, host, "a", "1")
+    write_dated(host, "a", "2")
+    fleet.wait(120)
+    write_dated(host, "a", "3")
+
+    point = json.loads(run(host, "fleet", "restore", "--at=1m", "--yes", "--json"))
+
+    assert list_data(host, "a") == {"1", "2"}
+    assert (point["files_at"] > point["at"], point["missing_until"]) == (True, 0)
+
+
+@LONG
+def test_a_failed_backup_leaves_a_gap_that_the_plan_names(fleet, monkeypatch):
+    host = fleet.hosts[0]
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    save(fleet, host, "a", "1")
+    write_dated(host, "a", "2")
+    fleet.wait(120)
+    failure = UnavailableError("the backup location", "is full")
+    monkeypatch.setattr(fleet.data_worker, "_back_up", Mock(side_effect=failure))
+
+    unconfirmed = host.stead("fleet", "restore", "--at=1m")
+    point = json.loads(run(host, "fleet", "restore", "--at=1m", "--yes", "--json"))
+
+    assert unconfirmed.returncode == ConflictError.exit_code
+    assert unconfirmed.stderr.count(describe_moment(point["at"])) == 2  # It also begins the gap.
+    assert list_data(host, "a") == {"1"}
+    assert point["files_at"] == point["at"] < point["missing_until"]
 
 
 @LONG

@@ -16,11 +16,12 @@ from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.later_files import ListedFile, Stores
 from supervisor.backups.restic import Repository
 from supervisor.backups.worker import extracting, restoring, sources
+from supervisor.base import clock
 from supervisor.model.backups.tasks import BackupSource, Extract, Location, Stage
 
 RESTIC = shutil.which("restic")
 needs_restic = pytest.mark.skipif(not RESTIC, reason="restic is not installed")
-TICK_S = 0.05  # The kernel's clock for files is coarser than `time.time`.
+TICK_S = 0.05  # The kernel's clock for files is coarser than the wall clock.
 
 
 class Service:
@@ -84,7 +85,7 @@ def service(tmp_path, monkeypatch):
 
 def take_moment():
     time.sleep(TICK_S)
-    moment = time.time()
+    moment = clock.wall()
     time.sleep(TICK_S)
     return moment
 

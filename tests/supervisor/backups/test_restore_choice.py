@@ -17,7 +17,7 @@ from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import LogEntry, LogRange
 from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.restore_choice import Goal, Source
-from supervisor.backups.snapshots import Snapshot
+from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.features.projects.record import Restore
 from supervisor.model.backups.generations import format_generation
 from supervisor.model.backups.moments import LATEST
@@ -60,6 +60,32 @@ def test_options_select_backup_and_point_in_time(goal, backup, moment):
         Source(name="a", snapshots=[DUMP, HOURLY], log=make_wal_archive(900, 3000)), **goal
     )
     assert (chosen.backup, chosen.database_moment, chosen.is_short) == (backup, moment, False)
+
+
+@pytest.mark.parametrize(
+    ("goal", "changes", "later_id"),
+    [
+        ({"at": 1500}, {}, "hourly"),
+        ({"at": 1500}, {"owner": "another host"}, "last"),
+        ({"at": 1500}, {"generation": format_generation(1800)}, "last"),
+        ({"at": 2200}, {}, "last"),
+        ({"at": 2800}, {}, None),
+        ({"at": 950}, {}, None),  # The chosen backup is itself after that moment.
+        ({"at": 1500, "backup_id": "dump"}, {}, None),
+        ({"at": LATEST}, {}, None),
+        ({}, {}, None),
+    ],
+)
+def test_the_next_backup_of_the_same_data_completes_the_files(goal, changes, later_id):
+    snapshots = [DUMP, replace(HOURLY, **changes), Snapshot(id="last", at=2500, sequence=3)]
+    chosen = choose(Source(name="a", snapshots=snapshots, log=make_wal_archive(900, 3000)), **goal)
+    assert chosen.later == (later_id and LaterBackup(later_id, goal["at"]))
+
+
+def test_a_source_with_the_next_backup_is_worth_a_transfer():
+    near = Source(name="near", snapshots=[DUMP])
+    far = Source(name="far", snapshots=[DUMP, HOURLY], needs_transfer=True)
+    assert choose(near, far, at=1500).source == far
 
 
 def test_wal_that_ends_during_long_dump_is_newer_than_dump():

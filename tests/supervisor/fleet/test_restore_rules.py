@@ -86,6 +86,7 @@ def test_a_restore_stays_once_everything_serves(web, times, is_kept, returns):
     [
         (None, {"backup_id": "3f9c0a12"}, RestoreSource(backup_id="3f9c0a12")),
         (1800000000.25, {"is_from_log": True}, RestoreSource(at=1800000000.25)),
+        (100.5, {"backup_id": "3f9c0a12", "later_backup_id": "77aa"}, RestoreSource(at=100.5)),
         (float("inf"), {"backup_id": "3f9c0a12"}, None),
         (None, {"backup_id": "3f9c0a12", "is_foreign": True}, None),
     ],

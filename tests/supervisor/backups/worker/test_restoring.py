@@ -7,7 +7,7 @@ from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.log_catalog import LogEntry
 from supervisor.backups.snapshots import Snapshot
-from supervisor.backups.worker.restoring import require_complete, select
+from supervisor.backups.worker.restoring import describe_files, require_complete, select
 from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.tasks import Stage
 
@@ -71,6 +71,25 @@ def test_an_incomplete_backup_needs_consent(fields, is_complete):
     with pytest.raises(ConflictError):
         require_complete(Stage(service="db"), staged, backup)
     require_complete(Stage(service="db", allows_differences=True), staged, backup)
+
+
+@pytest.mark.parametrize(
+    ("wish", "is_complete", "files_at", "missing_until"),
+    [
+        ({"at": 150.0}, True, 150, 0),
+        ({"at": 150.0}, False, 100, 150),
+        ({"at": 250.0}, True, 200, 250),
+        ({"at": LATEST}, True, 200, 0),
+        ({"backup_id": "00000001"}, True, 100, 0),
+        ({"at": 250.0, "kind": "redis"}, True, 0, 0),
+    ],
+)
+def test_a_point_names_the_moment_that_the_files_reach(wish, is_complete, files_at, missing_until):
+    task = Stage(service="web", **wish)
+    snapshots = [build_backup(1), replace(build_backup(2), is_complete=is_complete)]
+    selection = select(task, snapshots, [])
+    point = describe_files(selection.describe(0), task, selection)
+    assert (point.files_at, point.missing_until) == (files_at, missing_until)
 
 
 def test_without_a_log_a_moment_gets_the_last_dump():

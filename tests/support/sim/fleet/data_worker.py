@@ -64,7 +64,7 @@ def list_data(host, service):
 
 def write_dated(host, service, name):
     """Write a file that a restore to any later moment finds. A real mtime is not virtual time."""
-    (get_data_dir(host, service) / name).write_text(f"{WRITTEN_AT}{host.fleet.call(clock.wall)}")
+    (get_data_dir(host, service) / name).write_text(f"{WRITTEN_AT}{clock.wall()}")
 
 
 def read_write_time(path, default):
