@@ -18,7 +18,11 @@ from steadlib.errors import ConflictError
 from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import list_ranges
 from supervisor.features.projects.record import Deployment
-from supervisor.model.backups.moments import describe_missing_files, describe_moment
+from supervisor.model.backups.moments import (
+    describe_later_files,
+    describe_missing_files,
+    describe_moment,
+)
 
 
 def resolve_release(
@@ -95,7 +99,7 @@ def describe_moments(
             others = "SQLite databases" if options.origin else "settings and SQLite databases"
             lines.append(f"{others} as of {describe_moment(chosen.backup.at)}, from {source}")
             title = "files"
-            source = f"backups {backup.id} and {chosen.later.id} in {chosen.source.name}"
+            source = f"{source}, {describe_later_files(chosen.later.id)}"
         elif kind == "postgresql" and chosen.log:
             part = "the end of the log" if chosen.log.recovery.at is None else "the log"
             source = f"{part} in {chosen.log.source.name}"

@@ -9,6 +9,10 @@ from typing import Final
 LATEST: Final = math.inf
 
 
+def describe_later_files(backup_id: str) -> str:
+    return f"with the newer ones that backup {backup_id} still has unchanged"
+
+
 def describe_missing_files(since: float, until: float, *, is_partial: bool) -> str:
     period = f"between {describe_moment(since)} and {describe_moment(until)}"
     if is_partial:

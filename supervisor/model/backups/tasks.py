@@ -17,7 +17,11 @@ from msgspec import Meta, Struct
 
 from hart.root import Root
 from steadlib.messages import from_plain
-from supervisor.model.backups.moments import describe_missing_files, describe_moment
+from supervisor.model.backups.moments import (
+    describe_later_files,
+    describe_missing_files,
+    describe_moment,
+)
 from supervisor.model.database_usage import DatabaseUsage
 
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
@@ -248,7 +252,8 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
         if self.later_backup_id:
             return (
                 f"{text}, and the files other than databases as of "
-                f"{describe_moment(self.files_at)} from backup {self.later_backup_id}"
+                f"{describe_moment(self.files_at)}, "
+                f"{describe_later_files(self.later_backup_id)}"
             )
         return text
 
