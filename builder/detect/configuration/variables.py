@@ -7,6 +7,7 @@ reads the variable in each language.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import Struct
@@ -14,6 +15,11 @@ from msgspec import Struct
 from builder.detect.application import Application
 
 NAME: Final = r"([A-Z][A-Z0-9_]+)"
+PYTHON_READER: Final = r"\b(?:getenv|environ\.get|(?:get_)?env(?!iron)\w*(?:\.\w+)?|config)"
+# Matches the leading arguments of a Python call, with one level of nested calls.
+ARGUMENTS: Final = r"(?:[^()]|\([^()]*\)){0,500}?"
+# Matches the keyword under which a Python function takes a variable's name.
+NAME_KEYWORD: Final = r"\b(?:env|key|name|option|var)\s*=\s*"
 # The patterns in both tables are keyed by file extensions and capture the variable's name.
 # These reads fail if the variable is unset: `os.environ["X"]`, Ruby's `ENV.fetch("X")` without a
 # default, and Rust's `env::var("X").unwrap()`.
@@ -26,7 +32,7 @@ REQUIRED_PATTERNS: Final = {
 # All other reads, such as `os.getenv("X")`, `process.env.X` or the Go struct tag `env:"X"`.
 OPTIONAL_PATTERNS: Final = {
     (".py",): (
-        rf"""\b(?:getenv|environ\.get|(?:get_)?env(?!iron)\w*(?:\.\w+)?|config)\(\s*["']{NAME}["']""",
+        rf"""{PYTHON_READER}\((?:\s*|{ARGUMENTS}{NAME_KEYWORD})["']{NAME}["']""",
         rf"""\benviron\[["']{NAME}["']\](?!\s*=[^=])""",
     ),
     (".js", ".mjs", ".cjs", ".ts", ".mts", ".tsx"): (
@@ -43,6 +49,13 @@ OPTIONAL_PATTERNS: Final = {
         rf"""\.env\(\s*"{NAME}"\s*\)""",
     ),
     (".java", ".kt"): (rf"""\bgetenv\(\s*"{NAME}\"""",),
+}
+# These Python calls read a variable by default, unless an argument names another one.
+IMPLICIT_READS: Final = {
+    "DATABASE_URL": re.compile(
+        r"\b(?:dj_database_url\.config|env\.db(?:_url)?)\("
+        rf"(?=\s*(?:\)|\w+\s*=))(?!{ARGUMENTS}{NAME_KEYWORD})"
+    ),
 }
 # Matches a field of a settings class that is populated from the environment, such as `TOKEN: str`.
 SETTINGS_FIELD: Final = re.compile(rf"^[ \t]+{NAME}[ \t]*:[^=\n]+(?P<default>=)?", re.MULTILINE)
@@ -85,12 +98,21 @@ def find_variables(application: Application, *suffixes: str) -> list[Variable]:
                 for usage in application.search_all(re.compile(pattern), *extensions):
                     record(usage.match[1], usage.location, is_required=is_required)
     if ".py" in suffixes:
-        for path, text in application.iter_sources(".py"):
-            if not SETTINGS_CLASS.search(text):
-                continue
-            for match in SETTINGS_FIELD.finditer(text):
-                line = text.count("\n", 0, match.start()) + 1
-                record(match[1], f"{path}:{line}", is_required=not match["default"])
+        for variable in _find_library_reads(application):
+            record(variable.name, variable.location, is_required=variable.is_required)
     return sorted(
         variables.values(), key=lambda variable: (not variable.is_required, variable.name)
     )
+
+
+def _find_library_reads(application: Application) -> Iterator[Variable]:
+    """Yield the variables that Python libraries read for the application."""
+    for path, text in application.iter_sources(".py"):
+        if not SETTINGS_CLASS.search(text):
+            continue
+        for match in SETTINGS_FIELD.finditer(text):
+            line = text.count("\n", 0, match.start()) + 1
+            yield Variable(match[1], f"{path}:{line}", is_required=not match["default"])
+    for name, call in IMPLICIT_READS.items():
+        if read := application.search(call, ".py"):
+            yield Variable(name, read.location)

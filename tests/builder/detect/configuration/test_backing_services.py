@@ -172,6 +172,33 @@ def test_pydantic_settings_fields_are_detected_as_variables() -> None:
     assert 'DATABASE_URL = "postgresql.url"' in generated.files["plan.toml"]
 
 
+@pytest.mark.parametrize(
+    ("call", "variable"),
+    [
+        ('dj_database_url.config(env="DATABASE_URL")', "DATABASE_URL"),
+        ('dj_database_url.config(\n    default=find(),\n    env="SHOP_DB_URL",\n)', "SHOP_DB_URL"),
+        ('dj_database_url.config("SHOP_DB_URL")', "SHOP_DB_URL"),
+        ("dj_database_url.config()", "DATABASE_URL"),
+        ("dj_database_url.config(conn_max_age=600)", "DATABASE_URL"),
+        ("env.db()", "DATABASE_URL"),
+        ('env.db_url(var="SHOP_DB_URL")', "SHOP_DB_URL"),
+        ('parse(os.getenv(key="DATABASE_URL"))', "DATABASE_URL"),
+        ('dj_database_url.config(default="sqlite:///db.sqlite3")', None),
+    ],
+)
+def test_a_variable_is_detected_as_a_keyword_argument_or_a_librarys_default(
+    call: str, variable: str | None
+) -> None:
+    files = {
+        "requirements.txt": "django\ngunicorn\npsycopg[binary]\ndj-database-url\n",
+        "manage.py": 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")\n',
+        "shop/wsgi.py": "application = get_wsgi_application()\n",
+        "shop/settings.py": f'DATABASES = {{"default": {call}}}\n',
+    }
+    plan = loads(generate_plan_for(files).files["plan.toml"], thing="plan.toml")
+    assert plan.get("connections", {}) == ({variable: "postgresql.url"} if variable else {})
+
+
 def test_variables_read_through_custom_helpers_are_detected() -> None:
     """Many projects read secrets through a helper. A variable that is only set is ignored."""
     code = 'KEY = env_secret("SECRET_KEY", "---")\nos.environ.setdefault("MODE", "fast")\n'
