@@ -111,13 +111,10 @@ def _check_sharing(inputs: Inputs, name: str) -> MissingLine | None:
 
 def _check_share_edit(inputs: Inputs, name: str) -> MissingLine | None:
     """Return why the hosts could not follow an edit that concerns a service's share."""
-    state, source = inputs.state, inputs.fleet.services[name].data.source
+    state = inputs.state
     before, after = find_declared_share(state, name), choose_share(inputs.fleet, name)
     declared = state.fleet.declaration.services.get(name)
     if declared is None:
-        if source and (after or find_declared_share(state, source)):
-            reason = f"{name} cannot take over the files of {source} while either has shared-data"
-            return _refuse(reason, "keep the name, or rename the service while it has no such key")
         return None
     if before and after and before != after:
         reason = f"the files of {name} are in {before.path}"

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec import Struct
+
 from stead.plan.declaration import choose_sources
 from stead.plan.implied.inputs import Inputs
 from stead.plan.placement import place_services
+from stead.plan.shared_data import choose_share, find_declared_share
 from steadlib.errors import ConflictError
+from supervisor.fleet.core.data_start_rules import HOST_BOUND_PACKAGES
 from supervisor.model.spec.spec import Topology
 
 
@@ -34,15 +38,86 @@ def find_rename_errors(inputs: Inputs) -> Iterator[ConflictError]:
             yield ConflictError(
                 inputs.locate(new_name),
                 f"looks like a new name for {name}, which has data; nothing was published",
-                next=f'to move the data, add data-from = "{name}"; to start empty, data-from = ""',
+                next=_advise(inputs, name, new_name),
             )
     for name in new_names:
-        if (source := sources[name]) not in old.services or source in fleet.services:
-            continue
-        has_leader = fleet.services[name].spec.topology is Topology.LEADER
-        if has_leader or len(inputs.hosts[name]) > 1 or len(place_services(old, state)[source]) > 1:
+        source = sources[name]
+        if source in old.services and source not in fleet.services:
+            if _list_obstacles(inputs, source, name):
+                yield ConflictError(
+                    inputs.locate(name),
+                    f"cannot take the data of {source}, because a rename moves data only on one "
+                    "host, without a leader or shared-data",
+                    next=_advise(inputs, source, name),
+                )
+        elif fleet.services[name].data.source and _has_share(inputs, source, name):
             yield ConflictError(
                 inputs.locate(name),
-                f"cannot take the data of {source}, because only a service with one host can",
-                next="keep the name; or reduce the service to one host first, and grow it again",
+                f"cannot take the data of {source} while either has shared-data",
+                next="remove data-from",
             )
+
+
+class Obstacles(Struct, frozen=True, kw_only=True):
+    """The edits without which a rename cannot move the data.
+
+    `before` must be applied under the former name. `postponed` names the settings that the new name
+    can get only after it has the data.
+    """
+
+    before: list[str]
+    postponed: list[str]
+
+    def __bool__(self) -> bool:
+        return bool(self.before or self.postponed)
+
+
+def _list_obstacles(inputs: Inputs, source: str, name: str) -> Obstacles:
+    before, postponed = [], []
+    is_shared = find_declared_share(inputs.state, source) is not None
+    if _count_former_hosts(inputs, source) > 1:
+        effect = "" if is_shared else " (only that host's data moves)"
+        before.append(f"give {source} a role with one of its hosts{effect}")
+    if is_shared:
+        before.append(f"remove shared-data from {source}")
+    if len(inputs.hosts[name]) > 1:
+        postponed.append("the other hosts")
+    if choose_share(inputs.fleet, name):
+        postponed.append("shared-data")
+    if inputs.fleet.services[name].spec.topology is Topology.LEADER:
+        postponed.append('topology = "leader"')
+    return Obstacles(before=before, postponed=postponed)
+
+
+def _advise(inputs: Inputs, source: str, name: str) -> str:
+    """Return the ways to go on that work for this service."""
+    take, start_empty = f'data-from = "{source}"', 'to start empty, set data-from = ""'
+    obstacles = _list_obstacles(inputs, source, name)
+    if not obstacles:
+        return f"to move the data, add {take}; {start_empty}"
+    if _is_replicated(inputs, source):
+        return f"keep the name {source}, because replicated data cannot move; {start_empty}"
+    steps = [" and ".join(obstacles.before)] if obstacles.before else []
+    rename = f"rename {source} to {name} with {take}"
+    if obstacles.postponed:
+        steps.append(f"{rename}, but without {' or '.join(obstacles.postponed)}")
+        steps.append(f"add {' and '.join(obstacles.postponed)}")
+    else:
+        steps.append(rename)
+    numbered = ", ".join(f"({number}) {step}" for number, step in enumerate(steps, start=1))
+    return f"to move the data, apply these edits one at a time: {numbered}; {start_empty}"
+
+
+def _is_replicated(inputs: Inputs, source: str) -> bool:
+    """Return whether a removed service is a cluster, which one host alone may not keep running."""
+    spec = inputs.state.fleet.declaration.services[source].parse()
+    is_cluster = spec.topology is Topology.LEADER or spec.ident.name in HOST_BOUND_PACKAGES
+    return is_cluster and _count_former_hosts(inputs, source) > 1
+
+
+def _has_share(inputs: Inputs, source: str, name: str) -> bool:
+    return bool(find_declared_share(inputs.state, source) or choose_share(inputs.fleet, name))
+
+
+def _count_former_hosts(inputs: Inputs, source: str) -> int:
+    return len(place_services(inputs.state.fleet.declaration, inputs.state)[source])

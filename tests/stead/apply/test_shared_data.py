@@ -1,5 +1,6 @@
 """A service with `shared-data` has the same files on all hosts, or a host stays out of service."""
 
+import json
 import os
 import shlex
 import tomllib
@@ -521,6 +522,54 @@ def test_edits_that_would_leave_files_behind_are_refused(fleet):
         conflict,
         "--yes",
     )
+
+
+def rename(text):
+    return text.replace("service.db", "service.media")
+
+
+def find_rename_advice(fleet, text):
+    result = refuse(fleet, rename(text), ConflictError.exit_code, "--yes", "--json")
+    return json.loads(result.stderr.splitlines()[-1])["next"]
+
+
+@slow
+def test_a_rename_gets_the_same_steps_with_and_without_data_from_and_they_keep_the_files(fleet):
+    source = {"data-from": "db"}
+    apply(fleet, render(), "--yes")
+    (get_data_dir(fleet.hosts[0], "db") / "1").touch()
+    fleet.wait(60)
+    advice = find_rename_advice(fleet, render())
+    assert advice == find_rename_advice(fleet, render(SHARED | source))
+
+    apply(fleet, render({}, hosts=[1]), "--yes")
+    apply(fleet, rename(render(source, hosts=[1])), "--yes")
+    apply(fleet, rename(render(SHARED | source)), "--yes")
+
+    assert [list_data(host, "media") for host in fleet.hosts] == [{"1"}] * 3
+
+
+@slow
+@pytest.mark.parametrize(
+    ("settings", "can_move"), [({"topology": "leader"}, False), ({"separate-data": True}, True)]
+)
+def test_a_rename_on_several_hosts_gets_only_advice_that_works(fleet, settings, can_move):
+    source = {"data-from": "db"}
+    apply(fleet, render(settings), "--yes")
+    for host in fleet.hosts:
+        (get_data_dir(host, "db") / "1").touch()
+    fleet.wait(60)
+    advice = find_rename_advice(fleet, render(settings))
+    assert advice == find_rename_advice(fleet, render(settings | source))
+    assert ('data-from = "db"' in advice) == can_move
+
+    if can_move:
+        apply(fleet, render(settings, hosts=[1]), "--yes")
+        apply(fleet, rename(render(settings | source, hosts=[1])), "--yes")
+        apply(fleet, rename(render(settings | source)), "--yes")
+        assert list_data(fleet.hosts[0], "media") == {"1"}
+    else:
+        apply(fleet, rename(render(settings | {"data-from": ""})), "--yes")
 
 
 @slow
