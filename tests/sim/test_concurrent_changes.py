@@ -5,10 +5,14 @@ When the partition heals, the changes are merged. If that is impossible, one win
 and a secret's readers are the hosts that can decrypt it.
 """
 
+import json
+from unittest.mock import patch
+
 import pytest
 
-from steadlib.errors import DeniedError
+from steadlib.errors import DeniedError, NotFoundError
 from supervisor.model.secrets import sealed
+from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import (
     GROUP,
     configure,
@@ -163,6 +167,25 @@ def test_token_revocation_is_permanent_and_reports_unconfirmed_hosts(fleet):
     fleet.wait(90)
     for host in fleet.hosts:
         assert [row["name"] for row in host.send_command("sup token list")] == ["late"] * len(late)
+
+
+@pytest.mark.parametrize("kind", ["sup", "ring"])
+def test_a_revocation_fails_until_every_host_has_confirmed_it(fleet, kind):
+    a, b = fleet.add_hosts(2)
+    fleet.wait(10)
+    token = json.loads(run(a, kind, "token", "create", "--json"))
+    command = (kind, "token", "revoke", token["id"], "--json")
+    fleet.wait(5)
+    fleet.isolate(b)
+    for _ in range(2):
+        with patch("sys.argv", ["stead", *command]):  # Errors look for --json there.
+            result = a.stead(*command)
+        assert_error(result, "change_unconfirmed", hosts=json.loads(result.stdout)["unconfirmed"])
+    fleet.heal()
+    fleet.wait(60)
+    assert json.loads(run(a, *command))["unconfirmed"] == []
+    assert token["id"] not in run(b, kind, "token", "list")
+    assert a.stead(kind, "token", "revoke", "0123456789ab").returncode == NotFoundError.exit_code
 
 
 def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):

@@ -14,7 +14,7 @@ from functools import reduce
 import pytest
 
 from hart.ident import Ident
-from steadlib.errors import DeniedError
+from steadlib.errors import DeniedError, UnavailableError
 from steadlib.wire import encode
 from supervisor.base import clock
 from supervisor.gossip.concurrency.lineage import decode_fields
@@ -396,7 +396,7 @@ def test_concurrent_changes_conflict_and_revocations_persist(fleet, people):
     token = json.loads(run(a, "sup", "token", "create", "--name", "eve", "--json"))
     fleet.wait(5)
     fleet.partition([a], [b])
-    run(a, "sup", "token", "revoke", token["id"])
+    assert a.stead("sup", "token", "revoke", token["id"]).returncode == UnavailableError.exit_code
     for name in ("one", "two"):
         run(b, "sup", "token", "create", "--name", name)
     apply_config(a, 'word = "from a"')

@@ -13,7 +13,7 @@ from contextvars import Context
 
 import pytest
 
-from steadlib.errors import ConflictError, DeniedError
+from steadlib.errors import ConflictError, DeniedError, UnavailableError
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.certificates.core import documents
 from supervisor.certificates.core.schedule import CertificateRequest
@@ -99,7 +99,8 @@ def test_change_concurrent_with_its_authors_removal_opens_an_incident(
         fleet.partition([a], [b])
     people.log_in("bob")
     if change == "revocation":
-        run(b, "sup", "token", "revoke", token["id"])
+        result = b.stead("sup", "token", "revoke", token["id"])
+        assert result.returncode == (UnavailableError.exit_code if is_concurrent else 0)
     elif change == "secret":
         set_password(b, "bob")
     else:
@@ -134,7 +135,8 @@ def test_a_host_that_is_restored_from_an_image_does_not_undo_its_revocation(flee
     a.until("the restored host is up", lambda: a.is_up)
     # The restored host has forgotten the first revocation, and writes newer ones without it.
     for token in others:
-        run(a, "sup", "token", "revoke", token["id"])
+        result = a.stead("sup", "token", "revoke", token["id"])
+        assert result.returncode == UnavailableError.exit_code
     fleet.heal()
     fleet.wait(90)
     assert not b.internals.remote.is_operator(first["token"])

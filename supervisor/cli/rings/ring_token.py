@@ -10,6 +10,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import JOIN_TOKEN_MAX_S
 from supervisor.base.duration import parse_duration
+from supervisor.cli.rings.revocation import require_confirmation
 from supervisor.client.sending import send
 from supervisor.model.messages.access import CreateJoinToken, ListJoinTokens, RevokeJoinTokens
 from supervisor.ring.admission.core.tokens import JoinToken
@@ -115,3 +116,4 @@ def revoke(token: str | None, root: str | None, *, every: bool, as_json: bool) -
         f"revoked {', '.join(reply.revoked)}" if reply.revoked else "no tokens to revoke",
         as_json=as_json,
     )
+    require_confirmation(reply.unconfirmed)

@@ -10,6 +10,7 @@ from steadlib.cli.options import json_option, root_option
 from steadlib.errors import UsageError
 from steadlib.limits import OPERATOR_TOKEN_MAX_S
 from supervisor.base.duration import parse_duration
+from supervisor.cli.rings.revocation import require_confirmation
 from supervisor.client.login_name import get_login_name
 from supervisor.client.sending import send
 from supervisor.model.messages.access import (
@@ -101,7 +102,10 @@ def revoke(token: str, root: str | None, *, as_json: bool) -> None:
     You can pass the token itself instead of its ID.
     """
     reply = send(root, RevokeOperatorToken(id=token))
-    message = f"revoked token {reply.id} of {reply.name}"
+    message = f"revoked token {reply.id}"
+    if reply.name:
+        message += f" of {reply.name}"
     if reply.sessions:
         message += f" and {reply.sessions} sessions"
     show_outcome(reply, message, as_json=as_json)
+    require_confirmation(reply.unconfirmed)

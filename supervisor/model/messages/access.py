@@ -160,7 +160,7 @@ class CreateOperatorToken(Request[OperatorTokenCreated], tag="sup token create")
 
 class OperatorTokenRevoked(Struct, kw_only=True):
     id: str
-    name: str
+    name: str  # This is empty if the token had been revoked before.
     sessions: int  # The number of sessions that were revoked along with the token.
     unconfirmed: list[str] = []  # The members that may still accept the token.
 

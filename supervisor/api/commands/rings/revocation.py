@@ -13,7 +13,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency import tables
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.ring.revocations import list_unconfirmed_members
+from supervisor.ring.revocations import is_revoked, list_unconfirmed_members, read_revocations
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
 SYNC_S: Final = 1.0
@@ -23,6 +23,10 @@ SYNCS_MAX: Final = 4  # The number of members that are asked in each interval.
 async def record_revocation(host: Host, key: str, token_ids: Iterable[object]) -> None:
     """Record that tokens must never return to the document `key`."""
     await host.ring.add_rows(tables.REVOKED_KEY, tables.build_revocations(key, token_ids))
+
+
+def was_revoked(host: Host, key: str, token_id: object) -> bool:
+    return is_revoked(read_revocations(host.records), key, token_id)
 
 
 async def wait_for_members(
@@ -51,7 +55,7 @@ async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]
 
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
-    if names:
+    if names:  # Older clients and the dashboard's sign-out show only this warning.
         say(
             progress.warning(
                 f"{summarize_names(names)} did not confirm the revocation; "

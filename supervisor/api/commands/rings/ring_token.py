@@ -12,10 +12,14 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
-from steadlib.errors import ConflictError, LimitError
+from steadlib.errors import ConflictError, LimitError, NotFoundError
 from steadlib.limits import DEPARTURE_REASON_MAX, JOIN_TOKEN_MAX_S
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.rings.revocation import record_revocation, wait_for_confirmations
+from supervisor.api.commands.rings.revocation import (
+    record_revocation,
+    wait_for_confirmations,
+    was_revoked,
+)
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -122,15 +126,25 @@ async def show(host: Host, request: ListJoinTokens, _: ProgressCallback) -> Join
 async def revoke(host: Host, request: RevokeJoinTokens, say: ProgressCallback) -> JoinTokensRevoked:
     """Revoke one join token or all of them.
 
-    Revoking all tokens also changes the ring's fingerprint.
+    Revoking all tokens also changes the ring's fingerprint. A repeated request for one token only
+    waits for the confirmations again.
     """
-    revoked_ids, updated_document = await write_revocation(host, request)
-    await record_revocation(host, DOCUMENT, revoked_ids)
+    prefix = (request.id or "").lower()
+    try:
+        revoked_ids, updated_document = await write_revocation(host, request)
+    except NotFoundError:
+        if not was_revoked(host, DOCUMENT, prefix):
+            raise
+        revoked, updated_document = [prefix], get_join_document(host)
+    else:
+        # The ring keeps only hashes of revoked IDs, so a prefix needs a row to be recognized again.
+        await record_revocation(host, DOCUMENT, [*revoked_ids, prefix] if prefix else revoked_ids)
+        revoked = [tokens.abbreviate_id(token_id) for token_id in revoked_ids]
     if request.all:
         say(f"the ring's new fingerprint is {fingerprint(updated_document.signing_key.public_key)}")
     return JoinTokensRevoked(
         ring=host.ring.name,
-        revoked=[tokens.abbreviate_id(token_id) for token_id in revoked_ids],
+        revoked=revoked,
         fingerprint=fingerprint(updated_document.signing_key.public_key),
         unconfirmed=await wait_for_confirmations(host, say),
     )

@@ -16,7 +16,11 @@ from msgspec import structs
 from steadlib.errors import FormatError, LimitError
 from steadlib.limits import OPERATOR_TOKEN_MAX_S
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.rings.revocation import record_revocation, wait_for_confirmations
+from supervisor.api.commands.rings.revocation import (
+    record_revocation,
+    wait_for_confirmations,
+    was_revoked,
+)
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
@@ -107,10 +111,17 @@ def build_row(public_id: str, token: OperatorToken) -> OperatorTokenRow:
 async def revoke(
     host: Host, request: RevokeOperatorToken, say: ProgressCallback
 ) -> OperatorTokenRevoked:
-    """Revoke a token and all sessions that were created with it."""
+    """Revoke a token and all sessions that were created with it.
+
+    A repeated request only waits for the confirmations again.
+    """
     # The result is None unless the user gave the entire token instead of its ID.
     parsed_token = TOKEN_FORMAT.present(request.id)
     public_id = parsed_token.public_id if parsed_token is not None else request.id
+    if public_id not in get_tokens(host) and was_revoked(host, DOCUMENT, public_id):
+        return OperatorTokenRevoked(
+            id=public_id, name="", sessions=0, unconfirmed=await wait_for_confirmations(host, say)
+        )
     before, after = await update_tokens(host, lambda tokens: operators.revoke(tokens, public_id))
     await record_revocation(host, DOCUMENT, [public_id])
     return OperatorTokenRevoked(
