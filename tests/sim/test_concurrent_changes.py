@@ -188,6 +188,22 @@ def test_a_revocation_fails_until_every_host_has_confirmed_it(fleet, kind):
     assert a.stead(kind, "token", "revoke", "0123456789ab").returncode == NotFoundError.exit_code
 
 
+@pytest.mark.parametrize("has_departed", [False, True])
+def test_a_host_that_restarts_alone_misses_only_the_peers_that_remain(fleet, has_departed):
+    a, b = fleet.add_hosts(2)
+    token = a.send_command("sup token create", name="ann")
+    fleet.wait(10)
+    b.power_off()
+    fleet.wait(60)
+    if has_departed:
+        run(a, "ring", "depart", b.name)
+    a.power_off()
+    a.power_on()
+    a.until("the host is up", lambda: a.is_up)
+    reply = a.send_command("sup token revoke", id=token["id"])
+    assert len(reply["unconfirmed"]) == (0 if has_departed else 1)
+
+
 def test_concurrent_secret_update_does_not_restore_a_removed_reader(fleet):
     a, b, c = fleet.add_hosts(3)
     fleet.wait(10)

@@ -15,7 +15,7 @@ def require_confirmation(unconfirmed: Sequence[str]) -> None:
             summarize_names(unconfirmed),
             "may still accept what has been revoked on the other hosts",
             next="start or reconnect each of these hosts, and run this command again; if one is "
-            "lost for good, first run stead ring depart MEMBER",
+            "lost for good, first remove it with stead ring depart or stead ring expel",
             error_code=ErrorCode.CHANGE_UNCONFIRMED,
             hosts=list(unconfirmed),
         )

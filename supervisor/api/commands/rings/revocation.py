@@ -11,8 +11,10 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency import tables
+from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.gossip.record_types import departed_key
 from supervisor.ring.revocations import is_revoked, list_unconfirmed_members, read_revocations
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
@@ -44,6 +46,18 @@ async def wait_for_members(
         host.ring.sync_with(host.random_source.sample(pending, min(len(pending), SYNCS_MAX)))
 
 
+def list_unreached_peers(host: Host) -> list[str]:
+    """Return the former peers of a host that knows no member, as after a start in a partition."""
+    members = host.ring.members
+    if any(member is not members.me for member in members):
+        return []
+    return [
+        f"{peer.name} ({peer.id.hex()[:8]})"
+        for peer in host.ring.absent_members.by_id.values()
+        if not has_left(host.records.get(departed_key(peer.id)), generation=0)
+    ]
+
+
 async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]:
     """Wait until the reachable members have all revocations, and return those that do not."""
 
@@ -53,8 +67,10 @@ async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]
     def list_pending() -> list[MemberId]:
         return [member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE]
 
+    await host.changed.wait_until(lambda: not list_unreached_peers(host), CONFIRMATION_WAIT_S)
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
+    names += sorted(list_unreached_peers(host))
     if names:  # Older clients and the dashboard's sign-out show only this warning.
         say(
             progress.warning(
