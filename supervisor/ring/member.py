@@ -204,7 +204,7 @@ class Ring:
         self._has_saved_members = self.had_peers  # Whether the saved member list is non-empty.
         self._has_unsaved_changes = False  # Whether membership has changed since the last save.
         self._saved_at = float("-inf")  # When the member list was last saved.
-        self._has_seen_member = False
+        self.has_seen_member = False
         self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
         if not is_being_replaced_manually(keyring, records):
             self.absent_members.add_saved_peers(saved.announcements, keyring.primary_id)
@@ -708,7 +708,7 @@ class Ring:
     def _on_effect(self, effect: Effect) -> None:
         match effect:
             case MemberChanged(member, health, reason):
-                self._has_unsaved_changes = self._has_seen_member = True
+                self._has_unsaved_changes = self.has_seen_member = True
                 self._first_contact.set()
                 self.health_change_reasons.pop(member, None)
                 if health is not None:
@@ -931,7 +931,7 @@ class Ring:
             expects_peers
             and self.driver is not None
             and not self.is_waiting_for_address
-            and not self._has_seen_member
+            and not self.has_seen_member
             and clock.now() - self.members.me.health_changed_at >= RING_ISOLATION_WARNING_S
         )
         if is_alone and not self.is_alone:
@@ -951,7 +951,7 @@ class Ring:
             if member.health in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
         ]
         contacts = living or [member for member in others if member.health is MemberHealth.DEAD]
-        if not contacts and not self._has_seen_member:
+        if not contacts and not self.has_seen_member:
             return None
         return [member.announcement for member in contacts]
 

@@ -197,6 +197,7 @@ def test_a_host_that_restarts_alone_misses_only_the_peers_that_remain(fleet, has
     fleet.wait(60)
     if has_departed:
         run(a, "ring", "depart", b.name)
+        fleet.wait(10)  # A power cut loses the writes that are still queued.
     a.power_off()
     a.power_on()
     a.until("the host is up", lambda: a.is_up)

@@ -11,10 +11,9 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency import tables
-from supervisor.gossip.engine.core.record_exchange import has_left
+from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.gossip.record_types import departed_key
 from supervisor.ring.revocations import is_revoked, list_unconfirmed_members, read_revocations
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
@@ -47,14 +46,12 @@ async def wait_for_members(
 
 
 def list_unreached_peers(host: Host) -> list[str]:
-    """Return the former peers of a host that knows no member, as after a start in a partition."""
-    members = host.ring.members
-    if any(member is not members.me for member in members):
+    """Return the former peers of a host that has reached no member since it started."""
+    if host.ring.has_seen_member or host.ring.departure_reason:
         return []
     return [
-        f"{peer.name} ({peer.id.hex()[:8]})"
-        for peer in host.ring.absent_members.by_id.values()
-        if not has_left(host.records.get(departed_key(peer.id)), generation=0)
+        f"{peer.name} ({member_id(peer.public_key).hex()[:8]})"
+        for peer in host.ring.saved_announcements
     ]
 
 
