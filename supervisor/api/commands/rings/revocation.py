@@ -11,9 +11,10 @@ from supervisor.base import clock
 from supervisor.base.control import progress
 from supervisor.base.control.client import ProgressCallback
 from supervisor.gossip.concurrency import tables
+from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
-from supervisor.ring.revocations import list_unconfirmed_members
+from supervisor.ring.revocations import is_revoked, list_unconfirmed_members, read_revocations
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
 SYNC_S: Final = 1.0
@@ -23,6 +24,10 @@ SYNCS_MAX: Final = 4  # The number of members that are asked in each interval.
 async def record_revocation(host: Host, key: str, token_ids: Iterable[object]) -> None:
     """Record that tokens must never return to the document `key`."""
     await host.ring.add_rows(tables.REVOKED_KEY, tables.build_revocations(key, token_ids))
+
+
+def was_revoked(host: Host, key: str, token_id: object) -> bool:
+    return is_revoked(read_revocations(host.records), key, token_id)
 
 
 async def wait_for_members(
@@ -40,6 +45,16 @@ async def wait_for_members(
         host.ring.sync_with(host.random_source.sample(pending, min(len(pending), SYNCS_MAX)))
 
 
+def list_unreached_peers(host: Host) -> list[str]:
+    """Return the former peers of a host that has reached no member since it started."""
+    if host.ring.has_seen_member or host.ring.departure_reason:
+        return []
+    return [
+        f"{peer.name} ({member_id(peer.public_key).hex()[:8]})"
+        for peer in host.ring.saved_announcements
+    ]
+
+
 async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]:
     """Wait until the reachable members have all revocations, and return those that do not."""
 
@@ -49,9 +64,11 @@ async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]
     def list_pending() -> list[MemberId]:
         return [member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE]
 
+    await host.changed.wait_until(lambda: not list_unreached_peers(host), CONFIRMATION_WAIT_S)
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
-    if names:
+    names += sorted(list_unreached_peers(host))
+    if names:  # Older clients and the dashboard's sign-out show only this warning.
         say(
             progress.warning(
                 f"{summarize_names(names)} did not confirm the revocation; "
