@@ -233,7 +233,7 @@ class PartChooser:
             allows_differences=request.allows_differences,
         )
         request, point = self._preview(request, wish)
-        if self._can_save_missing_files(name, point):
+        if self._needs_backup_first(wish, point):
             self._back_up(name, host)
             request, point = self._preview(request, wish)
         if wish.at is None:  # A newer backup may be made while the operator is reading.
@@ -250,12 +250,16 @@ class PartChooser:
         request = replace(request, source=self._cleanup.enter_context(opening))
         return request, self._ring.send_to(wish.host, replace(request, dry_run=True))
 
-    def _can_save_missing_files(self, service: str, point: RestorePoint) -> bool:
-        """Return whether only the live data has the files since the chosen backup."""
-        status = get_status(self._state, service)
-        is_own = self._sources in (SourceOptions(), SourceOptions(service=service))
-        is_live = is_own and point.generation == status.generation and not status.emptied_on
-        return is_live and bool(point.missing_until) and not point.later_backup_id
+    def _needs_backup_first(self, wish: Wish, point: RestorePoint) -> bool:
+        """Return whether a restore to a moment replaces files that no backup may have yet.
+
+        The moment itself may need them, and so does a further restore that undoes this one. Without
+        a moment, a new backup could become the chosen one, or make that expire.
+        """
+        status = get_status(self._state, wish.service)
+        is_own = self._sources in (SourceOptions(), SourceOptions(service=wish.service))
+        is_moment = wish.at not in (None, LATEST)
+        return is_own and is_moment and bool(point.files_at) and not status.emptied_on
 
     def _back_up(self, service: str, restoring_host: str) -> None:
         is_separate = has_separate_data(self._state, service)

@@ -10,6 +10,7 @@ from hart.toml import dumps
 from stead.cli.fleet import backup
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.base import clock
 from supervisor.fleet.core import host_reports
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import get_transfers_dir
@@ -95,6 +96,27 @@ def test_a_moment_gets_the_files_that_only_the_live_data_has(fleet, location):
 
     assert list_data(host, "a") == {"1", "2"}
     assert (point["files_at"] > point["at"], point["missing_until"]) == (True, 0)
+
+
+@LONG
+def test_a_restore_of_the_wrong_moment_can_be_undone(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    save(fleet, host, "a", "1")
+    fleet.wait(120)
+    write_dated(host, "a", "2")
+    run(host, "fleet", "backup")
+    fleet.wait(5)
+    write_dated(host, "a", "3")
+    fleet.wait(20)
+    before_mistake = clock.wall()
+    fleet.wait(10)
+
+    run(host, "fleet", "restore", "--at=100s", "--yes")
+    assert list_data(host, "a") == {"1"}
+    run(host, "fleet", "restore", f"--at={describe_moment(before_mistake)}", "--yes")
+
+    assert list_data(host, "a") == {"1", "2", "3"}
 
 
 @LONG
