@@ -24,7 +24,7 @@ from tests.support.supervisor.simulated_programs import Program, fails
 
 __all__ = ["people"]  # A fixture.
 
-pytestmark = pytest.mark.simulation
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
 HANDOVER_S = 3.0  # The test service restarts to become the leader.
 
 
@@ -495,7 +495,6 @@ def test_a_rollout_that_waits_for_a_refresh_does_not_delay_a_departure(people, f
     fleet.until_serving(word="second")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_locked", [False, True])
 def test_a_rollout_outlasts_the_retention_of_a_departed_host(people, fleet, is_locked):
     with forget_stopped_hosts(after_s=60):
@@ -518,7 +517,6 @@ def test_a_rollout_outlasts_the_retention_of_a_departed_host(people, fleet, is_l
     fleet.until("it is forgotten", lambda: len(leader.internals.ring.members) == 3)
 
 
-@pytest.mark.long
 def test_a_suspended_supervisor_does_not_forget_a_departed_member_of_a_rollout(fleet):
     with forget_stopped_hosts(after_s=60):
         start(fleet, 4)

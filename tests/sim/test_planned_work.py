@@ -21,7 +21,7 @@ from tests.support.sim.fleet.planned_work import (
 from tests.support.sim.fleet.service import BOUND, PACKAGE, extend_config
 from tests.support.supervisor.real_supervisor import RECONFIGURE, RUN
 
-pytestmark = pytest.mark.simulation
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
 
 
 @contextmanager
