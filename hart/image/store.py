@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from hart.image import rules
 from hart.image.namespaces import become_image_root
-from hart.image.owners import Owner
+from hart.image.owners import Owner, transfer_owner
 from hart.image.rules import Write
 from hart.image.settings import is_within
 from steadlib.errors import StorageError
@@ -147,15 +147,20 @@ class ImageStore:
 
     def unpack(self, archive: Path, digest: str, owner: Owner, disposable: tuple[str, ...]) -> None:
         """Unpack an image unless that has been done, and delete those that nothing uses."""
-        if self.get_root(digest).exists():
+        if self._is_unpacked(digest, owner):
             return
         with self.lock("roots") as roots:
-            if self.get_root(digest).exists():
+            if self._is_unpacked(digest, owner):
                 return
-            with self.lock("layers"):
-                used_roots = {layer.root for layer in self._prune_layers(disposable)}
             partial = roots / ".partial"
             shutil.rmtree(partial, ignore_errors=True)
+            with self.lock("layers"):
+                if self.get_root(digest).exists():
+                    # The service's user has got another ID, as it does for a share. The image is
+                    # unpacked again, because `chown` would clear its setuid bits.
+                    self._transfer_layers(digest, owner, disposable)
+                    shutil.rmtree(self.get_root(digest).rename(partial))
+                used_roots = {layer.root for layer in self._prune_layers(disposable)}
             # The newest image has no layer yet if its release is about to start.
             older_roots = sorted(roots.iterdir(), key=lambda root: root.stat().st_ctime_ns)[:-1]
             for root in set(older_roots) - used_roots:
@@ -165,6 +170,25 @@ class ImageStore:
                 partial.rename(self.get_root(digest))
             finally:
                 shutil.rmtree(partial, ignore_errors=True)
+
+    def _is_unpacked(self, digest: str, owner: Owner) -> bool:
+        """Return whether an image has been unpacked for this user."""
+        if (root := _stat_or_none(self.get_root(digest))) is None:
+            return False
+        uid, _ = transfer_owner((root.st_uid, root.st_gid), owner)
+        return uid == root.st_uid
+
+    def _transfer_layers(self, digest: str, owner: Owner, disposable: tuple[str, ...]) -> None:
+        """Give an image's layers with data to another user, and delete its other layers."""
+        for layer in self.list_layers():
+            if layer.record.root_digest != digest:
+                continue
+            if not layer.list_data(disposable):
+                (layer.path / "record.json").unlink()  # `_prune_layers` deletes the rest.
+                continue
+            for path in (layer.files, *layer.files.rglob("*")):
+                status = path.lstat()
+                os.lchown(path, *transfer_owner((status.st_uid, status.st_gid), owner))
 
     @contextmanager
     def use_layer(self, wanted: LayerRecord) -> Iterator[Layer]:
