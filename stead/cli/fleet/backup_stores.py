@@ -152,7 +152,7 @@ class StoreFinder:
     """Searches one fleet. The `reader` reads what every host can, such as a bucket.
 
     With `reads_old_hosts`, it also finds the own stores of hosts with Stead 0.5.0, which can list
-    them but cannot pass them on.
+    them but cannot pass them on. It asks all such hosts, because any may have had the service.
     """
 
     def __init__(
@@ -182,14 +182,22 @@ class StoreFinder:
                 needs_key = source.service not in self._backups.services
                 self._read(self._reader, source, needs_key=needs_key)
             return
-        writers = find_writers(self._state, source.service, source.place)
+        writers = self._find_writers(source)
         # A repeated read tells whether the other writers share the reader's directory.
         if self._reader not in skipped or writers.keys() - set(skipped):
             self._read(self._reader, source)
         self._ask_writers(source, {self._reader, *skipped})
 
-    def _ask_writers(self, source: BackupSource, skipped: Collection[str]) -> None:
+    def _find_writers(self, source: BackupSource) -> dict[str, str]:
         writers = find_writers(self._state, source.service, source.place)
+        if self._reads_old_hosts and source.place != HOST_PLACE:
+            for host, member in sorted(self._state.members.items()):
+                if member.may_run_oldest_version:
+                    writers.setdefault(host, "")
+        return writers
+
+    def _ask_writers(self, source: BackupSource, skipped: Collection[str]) -> None:
+        writers = self._find_writers(source)
         # An unreachable writer's directory may be shared with any of the others.
         for host in sorted(writers, key=lambda host: not self._state.is_reachable(host)):
             is_found = bool(writers[host]) and (writers[host], source.until) in self._found
@@ -208,7 +216,16 @@ class StoreFinder:
             is_old = error.error_code == ErrorCode.VERSION_TOO_OLD
             if not (self._reads_old_hosts and is_old and is_own):
                 raise
-        catalog = self._ring.send_to(host, ListServiceBackups(service=source.service))
+        try:
+            catalog = self._ring.send_to(host, ListServiceBackups(service=source.service))
+        except UnavailableError as error:  # It has the key only while it has the service.
+            raise UnavailableError(
+                f"further backups of {source.service}",
+                f"may be on {self._state.members[host].label}, which has Stead 0.5.0 and cannot "
+                f"list them: {error}",
+                next="upgrade that host with stead apply",
+                error_code=ErrorCode.VERSION_TOO_OLD,
+            ) from None
         name = FormerName(source.service, since=source.since, until=source.until)
         catalog = limit_catalog(catalog, name)
         known_ids = {row.id for store in self._search.stores for row in store.catalog.backups}

@@ -12,6 +12,7 @@ from steadlib.errors import ConflictError, NotFoundError, ServiceError, Unavaila
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.base import clock
 from supervisor.fleet.core import host_reports
+from supervisor.fleet.data import keeper
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import get_transfers_dir
 from tests.support.sim.fleet import fleet_files
@@ -416,6 +417,24 @@ def test_hosts_of_the_previous_version_list_their_own_backups(
 
     assert ids
     assert list_ids(fleet.hosts[0], "a") == ids
+
+
+@LONG
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_a_list_fails_without_a_former_host_of_the_previous_version(
+    fleet, environ, tmp_path, monkeypatch, is_reachable
+):
+    """That host has recorded no stores, and no longer has the service's key."""
+    old, new = fleet.hosts
+    monkeypatch.setattr(keeper, "build_stores_facts", lambda *_: {})
+    _, second = move(fleet, environ, str(tmp_path / "backups"))
+    monkeypatch.delitem(HANDLERS, "data source")
+    monkeypatch.setattr(host_reports, "read_member_version", lambda *_: "0.5.0")
+    if not is_reachable:
+        old.power_off()
+    fleet.wait(120)
+
+    assert second in list_incomplete(new, "a", UnavailableError.exit_code)
 
 
 @LONG
