@@ -36,6 +36,7 @@ from stead.cli.fleet.backup import (
     list_unreachable_stores,
 )
 from stead.cli.fleet.backup_copies import LocalCopy, find_copies, require_origin
+from stead.cli.fleet.backup_proof import has_later_backup, is_record_current
 from stead.cli.fleet.backup_stores import (
     Search,
     Store,
@@ -352,13 +353,18 @@ class _Sources:
             advice = backup_keys.advise_key(fleet.name) if place else "add --from DIR for a copy"
             error.next = f"{error.next}; or {advice}" if error.next else advice
             raise error
-        stores = self._read_location(place, map(FormerName, self._list_names_in_file(fleet)), keys)
+        names = self._list_names_in_file(fleet)
+        stores = self._read_location(place, map(FormerName, names), keys)
         if not stores:
             raise error
         if self._wish.backup_id or all(store.catalog == Catalog() for store in stores):
             return Search(stores=stores)
-        if names := find_proven_names(fleet, stores):
-            return Search(stores=self._read_location(place, names, keys))
+        present_names = fleet.services.keys() & omit_other_services(fleet, names)
+        proof = next((store for store in stores if store.source.service in present_names), None)
+        if proof is not None and is_record_current(fleet, proof):
+            stores = self._read_location(place, proof.names, keys)
+            if not has_later_backup(stores, proof):
+                return Search(stores=stores)
         raise self._build_refusal(fleet, stores, error)
 
     def _read_location(
@@ -409,7 +415,10 @@ class _Sources:
         fleet, names = self._state.fleet.ring, self._list_names(self._state)
         if other is not None:  # Its services were renamed at other times.
             fleet = other.name or LOCAL_RING
-            names = list(map(FormerName, self._list_names_in_file(other)))
+            candidates = self._list_names_in_file(other)
+            if not self._wish.backup_id:
+                candidates = omit_other_services(other, candidates)
+            names = list(map(FormerName, candidates))
         with translate_os_errors(directory):
             copies = find_copies(directory, fleet, names)
             for copy in copies:
@@ -439,22 +448,10 @@ class _Sources:
         return self._host.receive_extract(replace(store, source=source), stage)
 
 
-def find_proven_names(fleet: FleetFile, stores: Sequence[Store]) -> tuple[FormerName, ...]:
-    """Return the names and periods of a service's data, if its last backup agrees with the file.
-
-    Otherwise, that backup may be one of another service that had the name, or of another host. A
-    service that is newer than the backup may be that other service under a new name, which the file
-    no longer shows once its `data-from` is deleted.
-    """
-    store = next((item for item in stores if item.source.service in fleet.services), None)
-    if store is None:
-        return ()
-    services_at_backup = store.fleet_services or (store.source.service,)
-    if not fleet.services.keys() <= set(services_at_backup):
-        return ()
-    data = fleet.services[store.source.service].data
-    is_rename_saved = not data.source or any(name.name == data.source for name in store.names[1:])
-    return store.names if is_rename_saved and not data.is_separate else ()
+def omit_other_services(fleet: FleetFile, names: Sequence[str]) -> list[str]:
+    """Return a service's names, of which only the first that the file has can be its own."""
+    other_services = [name for name in names if name in fleet.services][1:]
+    return [name for name in names if name not in other_services]
 
 
 def choose_copy(copies: Sequence[LocalCopy], wish: Wish, directory: Path) -> LocalCopy:

@@ -8,16 +8,18 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from hart.toml import dumps
 from stead.apply import backup_keys
 from stead.cli.fleet import backup, restore_sources
 from stead.cli.fleet.backup_copies import ORIGIN_FILE
 from stead.cli.fleet.backup_stores import Store, limit_catalog
 from stead.cli.fleet.restore_sources import SourceOptions, Wish
+from stead.clones import run_git
 from stead.files.env_option import Selector
 from stead.files.fleet_file import parse_fleet_file
 from stead.plan.ring_state import RingState
-from steadlib.errors import ConflictError, UnavailableError
-from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, FormerName
+from steadlib.errors import ConflictError, NotFoundError, UnavailableError
+from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, DeclaredData, FormerName
 from supervisor.fleet.core.service_backup_record import collect_record
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.tasks import BackupRow, BackupSource, Catalog
@@ -166,20 +168,103 @@ def search_reused_name(monkeypatch, services_at_backup):
     return build_sources(ring)._search_location(production, UnavailableError("p1", "is down"))
 
 
-@pytest.mark.parametrize("services_at_backup", ["a", "ac", "b", ""])
+@pytest.mark.parametrize("services_at_backup", ["a", "ac", "b", "", "abc"])
 def test_a_backup_from_before_a_possible_rename_needs_an_id(monkeypatch, services_at_backup):
-    """`a` may have become `b`, and a new service may have taken the name. With "b", it has."""
+    """`a` may have become `b`, and a new service may have taken the name. With "b", it has.
+
+    With "abc", `c` may have taken the name.
+    """
     with pytest.raises(ConflictError) as caught:
         search_reused_name(monkeypatch, services_at_backup)
 
     assert [row["id"] for row in caught.value.data["backups"]] == ["00000001"]
 
 
-@pytest.mark.parametrize("services_at_backup", ["ab", "abc"])
-def test_a_backup_that_knows_all_services_is_proof(monkeypatch, services_at_backup):
-    search = search_reused_name(monkeypatch, services_at_backup)
+def test_a_backup_that_knows_all_services_is_proof(monkeypatch):
+    search = search_reused_name(monkeypatch, "ab")
 
     assert [store.catalog for store in search.stores] == [build_catalog(1)]
+
+
+def build_document(**sources):
+    """Return a file with these services, each with its `data-from` unless that is None."""
+    services = {
+        name: {"ident": "t/db", "roles": ["db"]} | ({} if source is None else {"data-from": source})
+        for name, source in sources.items()
+    }
+    settings = {"name": "production", "backup-to": "/var/backups"}
+    return {"fleet": settings, "hosts": {"p1": ["db"]}, "service": services}
+
+
+def choose_without_hosts(monkeypatch, sources, document, file="fleet.toml"):
+    """Return the name whose backups are restored, or None if the command asks for an ID."""
+    monkeypatch.setattr(restore_sources.routing, "get_selector", lambda: Selector.parse("staging"))
+    production = parse_fleet_file(document, str(file))
+    try:
+        search = sources._search_location(production, UnavailableError("p1", "is down"))
+    except ConflictError:
+        return None
+    return sources._choose(search).source.service
+
+
+def build_renamed_sources(ring):
+    """Return the sources for staging's service `a`, which has been `old`."""
+    sources = build_sources(ring)
+    sources._state.fleet.declaration = Declaration(data={"a": DeclaredData(source="old")})
+    return sources
+
+
+def test_a_former_name_that_another_service_has_is_no_substitute(monkeypatch):
+    """Production's `a` has no repository yet, and its new service `old` has one."""
+    ring = StagingRing("same", (FormerName("old"),), ("a", "old"), old=build_catalog(1))
+    sources = build_renamed_sources(ring)
+    monkeypatch.setattr(sources._host, "identify", lambda source: source.service == "old")
+
+    assert choose_without_hosts(monkeypatch, sources, build_document(a=None, old=None)) is None
+
+
+def test_a_copy_under_a_former_name_that_another_service_has_is_no_substitute(tmp_path):
+    (tmp_path / "production.fleet/old/snapshots").mkdir(parents=True)
+    production = parse_fleet_file(build_document(a=None, old=None), "fleet.toml")
+
+    with pytest.raises(NotFoundError):
+        build_renamed_sources(StagingRing())._open_directory(tmp_path, production)
+
+
+def test_a_later_backup_under_a_former_name_needs_an_id(monkeypatch):
+    """Since the last backup of `a`, another service has had the name `old` for a while."""
+    names = (FormerName("a"), FormerName("old"))
+    ring = StagingRing("same", names, ("a",), a=build_catalog(2), old=build_catalog(1, 3))
+
+    assert choose_without_hosts(monkeypatch, build_sources(ring), build_document(a=None)) is None
+
+
+def test_a_service_that_has_started_empty_needs_an_id(monkeypatch):
+    """Its name's backups may be those of the data that is now `b`."""
+    ring = StagingRing("same", (FormerName("a"),), ("a", "b"), a=build_catalog(1))
+    document = build_document(a="", b=None)
+
+    assert choose_without_hosts(monkeypatch, build_sources(ring), document) is None
+
+
+@pytest.mark.parametrize(("backup_at", "name"), [(150, None), (350, None), (550, "a")])
+def test_a_rename_that_only_git_shows_needs_a_later_backup_or_an_id(
+    monkeypatch, tmp_path, backup_at, name
+):
+    """`b` is removed, `a` becomes `b`, and a new `a` is added. The file is then as before."""
+    file, start = tmp_path / "fleet.toml", 1_700_000_000
+    both = build_document(a=None, b=None)
+    versions = [both, build_document(a=None), build_document(b="a"), build_document(b=None), both]
+    run_git(tmp_path, "init")
+    for number, document in enumerate(versions, start=1):
+        file.write_text(dumps(document))
+        monkeypatch.setenv("GIT_COMMITTER_DATE", f"{start + number * 100} +0000")
+        run_git(tmp_path, "add", ".")
+        author = ("-c", "user.name=A", "-c", "user.email=a@example.org")
+        assert run_git(tmp_path, *author, "commit", "-m", "edit").ok
+    ring = StagingRing("same", (FormerName("a"),), ("a", "b"), a=build_catalog(start + backup_at))
+
+    assert choose_without_hosts(monkeypatch, build_sources(ring), both, file) == name
 
 
 def test_a_host_without_an_unreachable_environments_directory_gets_no_key():
