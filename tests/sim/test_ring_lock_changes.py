@@ -10,6 +10,7 @@ import json
 import shutil
 from contextlib import suppress
 from contextvars import Context
+from unittest.mock import patch
 
 import pytest
 
@@ -20,6 +21,7 @@ from supervisor.certificates.core.schedule import CertificateRequest
 from supervisor.model.lock.operators_file import parse_operators
 from supervisor.ring import lock_notices
 from supervisor.ring.lock import files
+from tests.support.errors import assert_error
 from tests.support.sim.fleet.commands import GROUP, list_incidents, run, set_password, start_web
 from tests.support.sim.fleet.locked_ring import fleet, lock, people
 
@@ -236,3 +238,45 @@ def test_an_incident_reports_a_write_that_the_first_lock_drops(fleet, people, mo
         assert host.internals.ring.lock.is_locked
         assert host.serves(word="first")
         assert list_incidents(host) == ["degraded"]
+
+
+def restart_alone(fleet, host, peer):
+    fleet.wait(10)
+    peer.power_off()
+    fleet.wait(60)
+    host.power_off()
+    host.power_on()
+    host.until("the host is up", lambda: host.is_up)
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+@pytest.mark.parametrize("action", ["lock", "unlock"])
+def test_a_change_of_the_lock_fails_until_an_absent_peer_confirms(
+    fleet, people, action, has_restarted
+):
+    a, b = fleet.add_hosts(2)
+    name = b.internals.ring.members.me.display_name
+    lock(a, people, "ann", "bob")
+    if has_restarted:
+        restart_alone(fleet, a, b)
+    else:
+        b.power_off()
+    files = [people.write_file("ann")] if action == "lock" else []
+    command = ("ring", action, *files, "--json")
+    for _ in range(2):
+        with patch("sys.argv", ["stead", *command]):  # Errors look for --json there.
+            result = a.stead(*command)
+        assert_error(result, "change_unconfirmed", hosts=[name])
+    b.power_on()
+    fleet.wait(60)
+    assert json.loads(run(a, *command))["unconfirmed"] == []
+
+
+def test_a_host_that_restarts_alone_locks_the_ring_only_once_its_peer_is_expelled(fleet, people):
+    a, b = fleet.add_hosts(2)
+    restart_alone(fleet, a, b)
+    result = a.stead("ring", "lock", people.write_file("ann", extra="permitted-hosts *"))
+    assert result.returncode == ConflictError.exit_code
+    assert not a.internals.ring.lock.is_locked
+    run(a, "ring", "expel", b.name)
+    lock(a, people)

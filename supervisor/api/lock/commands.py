@@ -15,7 +15,12 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, TrustError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.handlers import handler
-from supervisor.api.commands.rings.revocation import CONFIRMATION_WAIT_S, wait_for_members
+from supervisor.api.commands.rings.revocation import (
+    CONFIRMATION_WAIT_S,
+    list_unreached_peers,
+    wait_for_former_peers,
+    wait_for_members,
+)
 from supervisor.api.host import Host
 from supervisor.api.lock.keeper import LockKeeper
 from supervisor.api.lock.proposal import Proposal, build_proposal, require_proposed
@@ -83,9 +88,11 @@ def build_status(host: Host) -> LockStatus:
         )
         for operator in operators.operators
     ]
-    differing = (
-        other for other in list_others(host) if lock_notices.get_list_id(ring, other) != own_id
-    )
+    differing = [
+        other.display_name
+        for other in list_others(host)
+        if lock_notices.get_list_id(ring, other) != own_id
+    ]
     return LockStatus(
         locked=operators.is_locked,
         pinned=operators.is_pin,
@@ -93,7 +100,7 @@ def build_status(host: Host) -> LockStatus:
         generation=operators.generation,
         operators=rows if operators.is_locked else [],
         open_groups=list(operators.open_groups) if operators.is_locked else [],
-        unconfirmed=sorted(member.display_name for member in differing),
+        unconfirmed=sorted([*differing, *list_unreached_peers(host)]),
         unpermitted=sorted(unpermitted),
     )
 
@@ -111,6 +118,7 @@ def list_others(host: Host) -> list[RingMember]:
 @handler()
 async def draft(host: Host, request: DraftLock, say: ProgressCallback) -> LockDraft:
     ring = host.ring
+    await wait_for_former_peers(host)
     if not ring.lock.is_locked or request.wanted.closed_groups:
         # A service that was loaded just before this command must get its permit too.
         await asyncio.sleep(2 * ring.propagation_s)
@@ -157,6 +165,13 @@ def require_lockable(host: Host) -> None:
             "the ring",
             f"cannot be locked while it cannot reach {name_members(absent)}",
             next="start those hosts, or remove them with stead ring depart HOST",
+        )
+    if unreached := list_unreached_peers(host):
+        raise ConflictError(
+            "the ring",
+            f"cannot be locked, because this host has not reached {summarize_names(unreached)} "
+            "since it started",
+            next="start those hosts, or remove them with stead ring expel HOST",
         )
     require_supported_members(host.records, others)
     if host.records.keys(queued_request.KEY_PREFIX):

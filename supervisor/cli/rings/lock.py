@@ -11,7 +11,7 @@ from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_outcome, show_rows, warn
 from steadlib.cli.file_arguments import read_argument_text
 from steadlib.cli.options import json_option, root_option
-from steadlib.errors import UnavailableError
+from steadlib.errors import ErrorCode, UnavailableError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.client.sending import send
@@ -80,6 +80,8 @@ def finish_change(status: LockStatus, *, as_json: bool) -> None:
             summarize_names(status.unconfirmed, limit=NAMES_SHOWN),
             "did not confirm the change, which is published and in effect on the other hosts",
             next=get_advice(status),
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
+            hosts=status.unconfirmed,
         )
 
 
@@ -92,7 +94,7 @@ def operators(root: str | None, *, as_json: bool) -> None:
     show_status(status, as_json=as_json)
     if status.unconfirmed and not as_json:
         names = summarize_names(status.unconfirmed, limit=NAMES_SHOWN)
-        warn(f"the lock differs on {names}; next: {get_advice(status)}")
+        warn(f"the lock differs or is unknown on {names}; next: {get_advice(status)}")
 
 
 def get_advice(status: LockStatus) -> str:

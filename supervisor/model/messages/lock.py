@@ -17,8 +17,9 @@ class LockStatus(Struct, kw_only=True):
     """The lock as one host sees it.
 
     `pinned` means that root has set the operators, and none of them has signed a list yet.
-    `unconfirmed` names the members that trust another list, or none. `unpermitted` holds a
-    `GROUP on HOST` for each service that the ring ignores.
+    `unconfirmed` names the members that trust another list or none, and the former peers of a host
+    that has restarted alone. `unpermitted` holds a `GROUP on HOST` for each service that the ring
+    ignores.
     """
 
     locked: bool

@@ -14,6 +14,7 @@ from supervisor.gossip.concurrency import tables
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
+from supervisor.ring.keyfiles import read_key_document
 from supervisor.ring.revocations import is_revoked, list_unconfirmed_members, read_revocations
 
 CONFIRMATION_WAIT_S: Final = 10.0  # Two rounds of gossip normally take less than a second.
@@ -46,13 +47,24 @@ async def wait_for_members(
 
 
 def list_unreached_peers(host: Host) -> list[str]:
-    """Return the former peers of a host that has reached no member since it started."""
-    if host.ring.has_seen_member or host.ring.departure_reason:
+    """Return the former peers of a host that has reached no member since it started.
+
+    Such a peer is not in the member table, so only an expulsion can remove it.
+    """
+    ring = host.ring
+    if ring.has_seen_member or ring.departure_reason:
         return []
-    return [
-        f"{peer.name} ({member_id(peer.public_key).hex()[:8]})"
-        for peer in host.ring.saved_announcements
-    ]
+    names = {member_id(peer.public_key): peer.name for peer in ring.saved_announcements}
+    if (keys := read_key_document(host.records)) is not None:
+        readmitted = ring.absent_members.select_eligible(keys)
+        for member in set(keys.expelled).difference(readmitted):
+            names.pop(member, None)
+    return [f"{name} ({member.hex()[:8]})" for member, name in names.items()]
+
+
+async def wait_for_former_peers(host: Host) -> None:
+    """Give a host that has just started the time to reach its ring."""
+    await host.changed.wait_until(lambda: not list_unreached_peers(host), CONFIRMATION_WAIT_S)
 
 
 async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]:
@@ -64,7 +76,7 @@ async def wait_for_confirmations(host: Host, say: ProgressCallback) -> list[str]
     def list_pending() -> list[MemberId]:
         return [member.id for member in list_unconfirmed() if member.health is MemberHealth.ALIVE]
 
-    await host.changed.wait_until(lambda: not list_unreached_peers(host), CONFIRMATION_WAIT_S)
+    await wait_for_former_peers(host)
     await wait_for_members(host, list_pending, CONFIRMATION_WAIT_S)
     names = sorted(member.display_name for member in list_unconfirmed())
     names += sorted(list_unreached_peers(host))
