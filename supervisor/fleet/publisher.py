@@ -6,7 +6,7 @@ them in memory, and the request to publish names them by their hashes.
 - A file that the ring already has publishes nothing, whichever revision the client has seen. The
   exceptions are a locked ring that needs other permits, and a ring that has lost a later revision.
 - A changed file is refused if the fleet, or a group that it changes, has changed since the client
-  made its plan.
+  made its plan. So is a new share for a service whose certificate has been restricted since then.
 - A dry run only checks the declaration and its size.
 - A client or a reachable member whose Stead is too old is refused. So is a revision whose format
   a member could not read.
@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, FormatError, SteadError
 from steadlib.limits import FACT_NAME_MAX, SERVICES_MAX
+from steadlib.listing import summarize_names
 from steadlib.version_check import build_too_old_error
 from supervisor.api.commands.configuration.config_change import build_conflict_error
 from supervisor.api.commands.handlers import handler
@@ -36,6 +37,7 @@ from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
+from supervisor.certificates.core.documents import list_restricted_domains
 from supervisor.fleet import permits
 from supervisor.fleet.converger import Converger
 from supervisor.fleet.core.change import StepAction
@@ -57,6 +59,7 @@ from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.secrets.sealed import list_secret_names
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 from supervisor.ring.write_retry import is_stale
@@ -159,6 +162,7 @@ async def publish(view: FleetView, request: PublishFleet, paused: PausedRestore 
         return parent.revision
     if not publication.is_unchanged:
         require_planned_state(view, request, publication)
+        refuse_restricted_keys_on_shares(host, request.declaration)
     revision = choose_revision(view, request.declaration)
     content = await publication.build_content(revision, list_releases(view, request, groups))
     body = encode_body(replace(content, permits=signed), request)
@@ -273,6 +277,21 @@ def require_planned_state(view: FleetView, request: PublishFleet, publication: P
         version = view.read_record(name).current_config.version
         if name in publication.changing and version != group.seen_version:
             raise build_conflict_error(ServiceGroup.parse(name), version)
+
+
+def refuse_restricted_keys_on_shares(host: Host, declaration: Declaration) -> None:
+    """Raise ConflictError if a key that only some hosts may read would move to a share."""
+    for name, service in declaration.services.items():
+        if name not in declaration.data or declaration.data[name].share is None:
+            continue
+        group = str(service.parse().service_group)
+        domains = list_restricted_domains(list_secret_names(host.records, group))
+        if domains and not host.data_guard.uses_share(group):
+            cause = (
+                "cannot get shared-data, because only some hosts may now read the key of "
+                f"{summarize_names(domains)}"
+            )
+            raise ConflictError(name, cause, next=APPLY_AGAIN)
 
 
 def choose_revision(view: FleetView, declaration: Declaration) -> int:

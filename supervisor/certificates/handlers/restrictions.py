@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
@@ -26,6 +27,8 @@ from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.groups.member_versions import require_supported_members
 from supervisor.model.groups.web_routes import get_memberless_tables
+from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.removed_readers import get_removed_readers
 from supervisor.model.secrets.restrictions import get_allowed_readers, get_restriction_name
@@ -40,21 +43,47 @@ async def change_hosts(
     if request.hosts is not None:
         if request.is_remote and not host.records.is_locked:
             raise config_secret.build_remote_readers_error(host, group)
-        if request.hosts and host.data_guard.uses_share(group):
-            raise ConflictError(
-                group,
-                "has shared-data, so its keys are on a share that other hosts can read",
-                next="serve the domain through the reverse proxy, or remove shared-data first",
-            )
         author = format_author(host, request)
-        for name in names:
-            if request.hosts:
-                await restrict(host, group, name, request.hosts, author)
-            else:
+        if request.hosts:
+            await restrict_unless_shared(host, group, names, request.hosts, author)
+        else:
+            for name in names:
                 await lift_restriction(host, group, name, author)
     return CertificateHostsList(
         group=group,
         rows=[build_row(host, group, name) for name in names],
+    )
+
+
+async def restrict_unless_shared(
+    host: Host, group: str, names: Sequence[str], hosts: Sequence[str], author: str
+) -> None:
+    """Restrict certificates, or raise ConflictError if the group has or just gets a share.
+
+    A host refuses to publish a share once it knows of a restriction. If it has published one before
+    that, this host learns of it within the time of a round trip, and reverts the restriction.
+    """
+    if host.data_guard.uses_share(group):
+        raise build_share_error(group)
+    unrestricted = [name for name in names if not build_row(host, group, name).is_restricted]
+    for name in names:
+        await restrict(host, group, name, hosts, author)
+    # A project restricts each of its domains, and has no share for which it should wait.
+    is_project_proxy = group == PROXY_GROUP and host.records.get(FLEET_KEY) is None
+    if not unrestricted or is_project_proxy:
+        return
+    await asyncio.sleep(2 * host.ring.propagation_s)
+    if host.data_guard.uses_share(group):
+        for name in unrestricted:
+            await lift_restriction(host, group, name, author)
+        raise build_share_error(group)
+
+
+def build_share_error(group: str) -> ConflictError:
+    return ConflictError(
+        group,
+        "has shared-data, so its keys are on a share that other hosts can read",
+        next="serve the domain through the reverse proxy, or remove shared-data first",
     )
 
 

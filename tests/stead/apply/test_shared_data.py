@@ -13,9 +13,11 @@ import pytest
 from msgspec.structs import replace
 
 from hart.toml import dumps
+from stead.apply.ring import Ring
 from steadlib.errors import ConflictError, FormatError, UnavailableError
 from supervisor.certificates.keeper import CertificateKeeper
 from supervisor.cluster.lease.candidates import build_local_candidate
+from supervisor.fleet.messages import PublishFleet
 from supervisor.health.symptoms import disk_memory_clock_watch
 from supervisor.model.backups.tasks import ShareAction
 from tests.support.sim.fleet import fleet_files, patches, tls_ring
@@ -326,6 +328,38 @@ def test_a_restricted_key_does_not_move_to_a_share(fleet):
     assert shlex.join((*command, "--all")) in " ".join((result.stdout + result.stderr).split())
     succeed(host, *command, "--all")
     apply(fleet, render(), "--yes")
+
+
+@pytest.mark.long
+@slow
+@pytest.mark.parametrize("is_published", [False, True])
+def test_of_a_restriction_and_a_simultaneous_share_the_later_one_fails(
+    fleet, monkeypatch, is_published
+):
+    """The restriction follows the plan, or reaches a host that has not heard of the revision."""
+    command = ("certificate", "hosts", "db.default", "www.shop.test")
+    apply(fleet, render({}, hosts=[1]), "--yes")
+    send, codes = Ring.send, []
+
+    def send_and_restrict(ring, request, **options):
+        if not isinstance(request, PublishFleet) or request.dry_run:
+            return send(ring, request, **options)
+        if is_published:
+            revision = send(ring, request, **options)
+            codes.append(fleet.hosts[2].stead(*command, "--for=h1").returncode)
+            return revision
+        codes.append(fleet.hosts[2].stead(*command, "--for=h1").returncode)
+        fleet.wait(2)
+        return send(ring, request, **options)
+
+    monkeypatch.setattr(Ring, "send", send_and_restrict)
+    codes.append(fleet.hosts[0].stead("apply", "-", "--yes", stdin=render()).returncode)
+    fleet.wait(10)
+    assert codes == ([ConflictError.exit_code, 0] if is_published else [0, ConflictError.exit_code])
+    for host in fleet.hosts:
+        (row,) = json.loads(host.stead(*command, "--json").stdout)["rows"]
+        assert row["is_restricted"] != is_published
+        assert host.internals.data_guard.uses_share("db.default") == is_published
 
 
 @pytest.mark.long
