@@ -23,5 +23,6 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     builds: BuildOptions = BuildOptions()
     restore: RestorePlan | None = None  # The data that is restored together with the revision.
     is_rollback: bool = False  # The user has asked for an older revision, so none is outdated.
+    requires_upgrade: bool = False  # Whether a failed upgrade of Stead fails the command.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
     holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 
 from hart.installed.c_library import parse_version
@@ -17,8 +17,8 @@ from stead.hosts.local_state import Archive, build_no_archive_error
 from stead.hosts.login import Login
 from stead.hosts.preflight import Survey
 from stead.hosts.ssh import Ssh
-from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
+from steadlib.errors import SteadError, UnavailableError, joined
 from steadlib.version import VERSION
 from steadlib.version_check import require_supported_version
 
@@ -53,9 +53,17 @@ def plan_installs(
         has_new_host = not all(survey.stead_release for survey in surveys.values())
         if has_new_host or (programs is not None and programs.lacks_needed_program):
             raise
-        warn(f"the hosts are not upgraded to this version of Stead: {error}")
+        sources.skip_upgrade("Stead on the hosts", error)
         sources.use_only_local_releases()
         return choose_archives(surveys, sources, programs, yes=yes)
+
+
+def require_upgrades(failed_upgrades: Sequence[SteadError], outcome: str) -> None:
+    """Raise UnavailableError if an upgrade was skipped. `outcome` says what has succeeded."""
+    if failed_upgrades:
+        error = joined(failed_upgrades)
+        next_step = "; then ".join(filter(None, [error.next, "run the command again"]))
+        raise UnavailableError(error.thing, f"{error.cause}; {outcome}", next=next_step)
 
 
 def choose_release(

@@ -134,6 +134,7 @@ class Hosts(ExitStack):
         self.is_isolated_by_default = True  # A restore takes this from the backup.
         # Commands that set up hosts replace this with `Programs.install`.
         self.install_programs: Callable[[Sequence[str]], None] = lambda _: None
+        self.failed_upgrades: Sequence[SteadError] = ()  # It grows during that installation.
 
     @property
     def connected(self) -> list[Host]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.image.rules import UnsavedData
 from stead.clones import compare_commits, replaces_newer_commit
-from stead.hosts import running_jobs
+from stead.hosts import install, running_jobs
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.build import Builder, PlanChoice
 from stead.hosts.confirmation import confirm_plan
@@ -178,8 +178,12 @@ def deploy_once(
         from stead.project.health.confirmation import confirm_deployment
 
         addresses = confirm_deployment(hosts, deployment.release)
+        removal.require_expulsions(hosts)
         operators.await_operators(hosts, "the project is deployed")
         unsaved = image_data.find_unsaved(hosts) if request.should_build else None
+        # Unsaved data fails the command too, unless a second deployment follows.
+        if request.command_name == "up" and not unsaved:
+            install.require_upgrades(hosts.failed_upgrades, "the project is deployed")
         return build_result(hosts, deployment, addresses), unsaved
 
 
@@ -296,6 +300,7 @@ def finish_deployment(hosts: Hosts, checkout: ProjectDirectory, request: Request
     private_network.finish(hosts)
     abandoned_hosts.stop_returned(hosts, request.hosts_to_forget)
     removal.save_last_hosts(hosts)
+    removal.expel_removed_hosts(hosts)
     if hosts.project.depot_url and hosts.project.backup_schedule != BACKUPS_DISABLED:
         hosts.data_host.call(KeepPackages(hosts.project.service))  # Pruning deletes the archives.
     packages.prune(hosts)
@@ -363,11 +368,12 @@ def lock_hosts(hosts: Hosts, checkout: ProjectDirectory, request: Request) -> No
     )
     list_queries = None if request.restore_options else partial(queries.iter_before_rollout, hosts)
     hosts.lock(request.command_name, list_queries)
-    logins = [member.login for member in hosts.project_record.hosts.values()]
-    labels = [Login.parse(login).label for login in (*logins, *hosts.project_record.abandoned)]
+    is_purge = bool(request.hosts_to_purge)
+    logins = removal.list_removable_logins(hosts.project_record, is_purge=is_purge)
+    labels = [Login.parse(login).label for login in logins]
     for label in set(request.unlisted_hosts) - set(labels):
         # Do not suggest a similar name, because the user might then purge the wrong host.
-        if request.hosts_to_purge:
+        if is_purge:
             raise NotFoundError(
                 f"host {label}",
                 "is not a host of this project",

@@ -213,6 +213,7 @@ def apply(
         wait_s=FLEET_WAIT_S if wait_s is None else wait_s,
         rotated_secrets=tuple(dict.fromkeys(rotate)),
         retry=retry,
+        requires_upgrade=True,
         clone=find_clone(file),
         builds=BuildOptions(
             rebuilt=rebuild,

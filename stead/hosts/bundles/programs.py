@@ -16,7 +16,6 @@ from stead.hosts.host import map_concurrently
 from stead.hosts.local_state import Archive
 from stead.hosts.preflight import Survey
 from stead.hosts.ssh import Ssh
-from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError
 
 RunEach = Callable[[Iterable[Ssh], Callable[[Ssh], None]], object]
@@ -153,4 +152,4 @@ class Programs:
             if not all(name in self._installed[ssh] for ssh in outdated):
                 raise
             self._skipped.add(name)
-            warn(f"{TITLES[name]} is not upgraded: {error}")
+            self._sources.skip_upgrade(TITLES[name], error)

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from stead.hosts.bundles.builds import Builds
 
 # These errors do not stop a deployment, which may be urgent, if the hosts work without the upgrade.
+# `stead up` and `stead apply`, with which users upgrade their hosts, fail at their end instead.
 UPGRADE_ERRORS: Final = (
     errors.BuildError,
     errors.DeniedError,
@@ -36,6 +37,13 @@ class Sources:
         self._url = local_state.get_release_url()
         self._builds: dict[str, Builds] = {}
         self.buildable_release = local_state.find_buildable_release()
+        self.failed_upgrades: list[errors.SteadError] = []
+
+    def skip_upgrade(self, subject: str, error: errors.SteadError) -> None:
+        """Continue without an upgrade, and remember that for `install.require_upgrades`."""
+        failure = errors.UnavailableError(subject, f"is not upgraded: {error}", next=error.next)
+        warn(str(failure))
+        self.failed_upgrades.append(failure)
 
     def use_only_local_releases(self) -> None:
         """Stop building and downloading."""

@@ -40,4 +40,5 @@ def plan_installs(
     expects_tunnel = rules.expects_private_network(hosts.project, own_surveys.values())
     programs = Programs(own_surveys, sources, list_needed(is_private=expects_tunnel))
     hosts.install_programs = install_programs
+    hosts.failed_upgrades = sources.failed_upgrades
     return install.plan_installs(surveys, sources, programs, yes=hosts.assume_yes)

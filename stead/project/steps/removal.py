@@ -8,6 +8,9 @@ is in one of these states:
 - Leaving: it is reachable.
 - Lost: it is unreachable. Once the project continues without it, it is marked as `departed`.
 - Abandoned: it belongs to an earlier ring that a restore has replaced (see abandoned_hosts.py).
+
+A removed host that nothing else uses must be expelled, which replaces the ring key. The record
+remembers that until the other hosts have confirmed the key, so that any deployment can complete it.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from stead.project.agent_protocol.operations import (
     DeleteSecrets,
     GetInventory,
     PurgeProject,
+    ReadRecord,
     SaveRecord,
     Uninstall,
 )
@@ -37,6 +41,7 @@ from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import (
     ConflictError,
+    ErrorCode,
     LimitError,
     NotFoundError,
     StorageError,
@@ -46,7 +51,7 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.features.projects.record import Member, Record
+from supervisor.features.projects.record import Member, Record, RemovedHost
 from supervisor.features.projects.services import list_project_groups, select_project_services
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.messages.config import ChangeSecretReaders
@@ -280,7 +285,7 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
             warn_about_exposed_secrets(hosts, member.login)
             # A host that is not forgotten must be able to rejoin, so that it can be stopped.
             if is_forgotten and not other_projects:
-                expel(hosts, member.member_id, member.login)
+                schedule_expulsion(hosts, member.member_id, RemovedHost(login=member.login))
             else:
                 warn(f"{member.login}: {RING_KEY_WARNING} {member.member_id}")
         other_members = {
@@ -300,15 +305,65 @@ def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
             warn(f"{member.login} could not be stopped; if it is permanently lost: {forget}")
 
 
-def expel(hosts: Hosts, member_id: str, label: str) -> None:
-    """Replace the ring key, which a former host knows. Only warn if the ring refuses."""
+def schedule_expulsion(hosts: Hosts, member_id: str, removed: RemovedHost) -> None:
+    hosts.update_record(hosts_to_expel={**hosts.project_record.hosts_to_expel, member_id: removed})
+
+
+def expel_removed_hosts(hosts: Hosts) -> None:
+    """Replace the ring key that removed hosts know. `require_expulsions` reports a failure."""
+    scheduled = hosts.project_record.hosts_to_expel
+    if not scheduled:
+        return
+    other_projects_ids, remaining = list_members_of_other_projects(hosts), {}
+    for member_id, removed in scheduled.items():
+        if member_id in hosts.list_member_ids():
+            continue  # The host has been added again.
+        if member_id in other_projects_ids:
+            warn(f"{removed.login} belongs to another project: {RING_KEY_WARNING} {member_id}")
+        elif not expel(hosts, member_id, removed.login):
+            remaining[member_id] = removed
+    hosts.update_record(hosts_to_expel=remaining)
+
+
+def list_members_of_other_projects(hosts: Hosts) -> set[str]:
+    """Return the member IDs of all hosts of the projects that share a host with this one."""
+    member_ids: set[str] = set()
+    for host in hosts.configured:
+        for service in set(host.call(GetInventory()).projects) - {hosts.project.service}:
+            members = Record.from_wire(host.call(ReadRecord(service))).hosts.values()
+            member_ids.update(member.member_id for member in members if not member.departed)
+    return member_ids
+
+
+def expel(hosts: Hosts, member_id: str, login: str) -> bool:
+    """Replace the ring key, and return whether the reachable hosts have confirmed the new one."""
     try:
         reply = hosts.configured[0].send(ExpelMember(member=member_id, keeps_tokens=True))
     except (ConflictError, LimitError, NotFoundError) as error:
-        warn(f"{label} may still know the ring key: {with_next(error)}")
-        return
+        warn(f"{login} may still know the ring key: {with_next(error)}")
+        return False
     if reply.waiting_for:
         warn(f"{summarize_names(reply.waiting_for)} did not confirm the new ring key")
+    return not reply.waiting_for
+
+
+def require_expulsions(hosts: Hosts) -> None:
+    """Raise UnavailableError if a removed host may still know the ring key."""
+    if logins := sorted(removed.login for removed in hosts.project_record.hosts_to_expel.values()):
+        raise UnavailableError(
+            summarize_names(logins),
+            "may still read the ring, because its key is not replaced on all hosts; "
+            "the project is deployed",
+            next="correct the cause in the warning above, then run the command again",
+            error_code=ErrorCode.CHANGE_UNCONFIRMED,
+        )
+
+
+def list_removable_logins(record: Record, *, is_purge: bool) -> list[str]:
+    """Return the logins that `stead host remove` accepts. It cannot purge a host that has left."""
+    logins = [*(member.login for member in record.hosts.values()), *record.abandoned]
+    removed = record.hosts_to_expel.values()
+    return logins + [host.login for host in removed if host.is_purged or not is_purge]
 
 
 def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) -> None:
@@ -346,6 +401,8 @@ def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None
         warn_about_exposed_secrets(hosts, host.label)
         if host.label in labels_to_purge:
             purge(hosts, host, is_unused=is_unused)
+            if removed := hosts.project_record.hosts_to_expel.get(host.member_id):
+                schedule_expulsion(hosts, host.member_id, structs.replace(removed, is_purged=True))
         else:
             stopped_note = ", and Stead is stopped" if is_unused else ""
             host.say(
@@ -387,10 +444,11 @@ def remove(hosts: Hosts, host: Host) -> bool:
             host.label, cause, next="unmount or delete these paths, then run the command again"
         )
     if is_unused:
+        if hosts.configured and host.id in hosts.project_record.hosts:
+            removed = RemovedHost(login=hosts.get_recorded_login(host))
+            schedule_expulsion(hosts, host.member_id, removed)
         host.send(DepartRing())
         host.call(StopSupervisor())
-        if hosts.configured and host.id in hosts.project_record.hosts:
-            expel(hosts, host.member_id, host.label)
     hosts.leaving.remove(host)
     hosts.update_record(
         hosts={
@@ -411,8 +469,9 @@ def revert_additions(hosts: Hosts, added: Sequence[Host], old_record: Record) ->
         host.refresh_services()
         remove(hosts, host)
     fields = structs.asdict(old_record)
-    del fields["revision"], fields["rolled_back_restore"]
+    del fields["revision"], fields["rolled_back_restore"], fields["hosts_to_expel"]
     hosts.update_record(**fields)
+    expel_removed_hosts(hosts)
     packages.prune(hosts)
 
 

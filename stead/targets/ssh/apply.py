@@ -25,6 +25,7 @@ from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
+from stead.hosts.install import require_upgrades
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.host_setup import HostSetup
 from stead.plan.lines import PlanLine
@@ -121,7 +122,10 @@ def apply_over_ssh(
         )
         ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, store_ring_key)
         target = Target(ring=ring, setup=result, machines=machines, logins=logins)
-        return apply_to_target(target, fleet, options)
+        exit_code = apply_to_target(target, fleet, options)
+        if options.requires_upgrade:
+            require_upgrades(setup.sources.failed_upgrades, "the file is applied")
+        return exit_code
 
 
 def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:

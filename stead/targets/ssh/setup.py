@@ -49,8 +49,8 @@ class Setup:
         self.depot: DepotAddress | None = None
         self.surveys: dict[str, HostSurvey] = {}
         self._assume_yes = assume_yes
-        self._sources = Sources(connections)
-        self.programs = HostPrograms(connections, self.surveys, self._sources)
+        self.sources = Sources(connections)
+        self.programs = HostPrograms(connections, self.surveys, self.sources)
 
     @property
     def is_new_ring(self) -> bool:
@@ -115,7 +115,7 @@ class Setup:
 
     def describe(self) -> dict[str, list[str]]:
         """Return what must be done on each surveyed host that needs anything."""
-        sources, work = self._sources, {}
+        sources, work = self.sources, {}
         for entry in filter(self.surveys.__contains__, self.connections.usable):
             survey = self.surveys[entry]
             release, _ = install.choose_release(survey.system, sources, survey.system.stead_release)
@@ -197,7 +197,7 @@ class Setup:
         log_in = self.connections.log_in
         surveys = {log_in(entry): self.surveys[entry].system for entry in self.connections.usable}
         programs = self.programs.prepare()
-        archives = install.plan_installs(surveys, self._sources, programs, yes=self._assume_yes)
+        archives = install.plan_installs(surveys, self.sources, programs, yes=self._assume_yes)
         for archive in set(archives.values()):
             archive.verify()
 

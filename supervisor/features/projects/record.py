@@ -61,6 +61,13 @@ class Member(Struct, frozen=True, kw_only=True):
     source: Deployment | None = None
 
 
+class RemovedHost(Struct, frozen=True, kw_only=True):
+    """A host that has left the project, but may still know the ring key."""
+
+    login: str
+    is_purged: bool = False
+
+
 class Restore(Struct, frozen=True, kw_only=True):
     """A restore operation, which put a backup in place together with a release.
 
@@ -120,6 +127,8 @@ class Record(Struct, frozen=True, kw_only=True):
 
     - `hosts` is keyed by ID. It includes hosts that were removed from the project file but could
       not be stopped yet.
+    - `hosts_to_expel` is keyed by member ID. A host stays in it until the remaining hosts have
+      confirmed a ring key that it does not know.
     - `data_host` is the ID of the host that has the files and databases, if there are any.
     - `backup_host` is the ID of the host on which the backups were last set up. `copy_host` is the
       ID of the host that keeps a second copy of the data, which it fetches from `copy_port`.
@@ -148,6 +157,7 @@ class Record(Struct, frozen=True, kw_only=True):
 
     revision: int = 0
     hosts: Mapping[str, Member] = {}
+    hosts_to_expel: Mapping[str, RemovedHost] = {}
     data_host: str = ""
     backup_host: str = ""
     copy_host: str = ""

@@ -1,0 +1,115 @@
+"""A project has removed a host only once the other hosts have a ring key that it does not know."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from stead.hosts import install
+from stead.hosts.protocol import ABILITIES
+from stead.project.agent_protocol.operations import GetInventory, ReadRecord
+from stead.project.hosts import Host, Hosts
+from steadlib.errors import ConflictError, NotFoundError
+from steadlib.messages import to_plain
+from supervisor.features.expulsion.messages import ExpelMember, MemberExpelled
+from supervisor.features.projects.record import Member, Record
+from tests.support.errors import raises_error
+from tests.support.projects.fake_agent import FakeAgent, build_default
+from tests.support.projects.fake_deployments import FIRST, PROJECT, deploy, ring
+
+__all__ = ["ring"]  # Fixtures.
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def project(ring, tmp_path, monkeypatch):
+    """Deploy to three hosts, and take web3 out of the file. web2 confirms no ring key."""
+    agents = [FakeAgent(host, ABILITIES) for host in ring.hosts]
+    project = SimpleNamespace(agents=agents, expelled=[], waiting_for=["web2"], refusal=None)
+    send = Host.send
+
+    def answer(host, request, **options):
+        if not isinstance(request, ExpelMember):
+            return send(host, request, **options)
+        if project.refusal:
+            raise project.refusal
+        project.expelled.append(request.member)
+        return build_default(MemberExpelled, waiting_for=project.waiting_for)
+
+    def log_in(_hosts, logins):
+        return [agent for agent in agents if agent.login in logins]
+
+    monkeypatch.setattr(Host, "send", answer)
+    monkeypatch.setattr(Hosts, "log_in", log_in)
+    monkeypatch.setattr(install, "survey_hosts", lambda _: {})
+    deploy(agents, FIRST)
+    (tmp_path / "stead.toml").write_text(PROJECT.replace(', "web3"', ""))
+    return project
+
+
+def remove(project, **options):
+    deploy(
+        project.agents[:2],
+        FIRST,
+        command_name="host remove",
+        should_build=False,
+        checks_protection=False,
+        assume_yes=True,
+        unlisted_hosts=["web3"],
+        **options,
+    )
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+@pytest.mark.parametrize("option", ["", "hosts_to_purge", "hosts_to_forget"])
+def test_a_removal_fails_until_a_repetition_has_replaced_the_ring_key(
+    project, ring, option, is_refused
+):
+    options, member_id = {option: ["web3"]} if option else {}, ring.hosts[2].member_id
+    if option == "hosts_to_forget":
+        del project.agents[2], ring.hosts[2]
+    if is_refused:
+        project.refusal = ConflictError("web2", "is too old")
+    for _ in range(2):
+        with raises_error("change_unconfirmed"):
+            remove(project, **options)
+
+    project.refusal, project.waiting_for, project.expelled = None, [], []
+    remove(project, **options)
+    deploy(project.agents[:2], FIRST)
+    assert project.expelled == [member_id]
+
+
+def test_a_repetition_does_not_pretend_to_purge_a_host_that_has_left(project):
+    with raises_error("change_unconfirmed"):
+        remove(project)
+    project.waiting_for = []
+    with pytest.raises(NotFoundError):
+        remove(project, hosts_to_purge=["web3"])
+
+
+def test_a_host_that_is_added_again_is_not_expelled(project, tmp_path):
+    with raises_error("change_unconfirmed"):
+        remove(project)
+    project.expelled = []
+    (tmp_path / "stead.toml").write_text(PROJECT)
+    project.agents[2].record = {}
+    deploy(project.agents, FIRST, hosts_to_add=["web3"], assume_yes=True)
+    assert project.expelled == []
+
+
+def test_a_host_that_another_project_has_added_is_not_expelled(project, ring, monkeypatch):
+    with raises_error("change_unconfirmed"):
+        remove(project)
+    project.expelled, perform = [], FakeAgent.perform
+    blog = Record(hosts={"web3": Member(login="web3", member_id=ring.hosts[2].member_id)})
+
+    def perform_with_blog(agent, operation, sink):
+        if operation == ReadRecord("blog"):
+            return to_plain(blog)
+        reply = perform(agent, operation, sink)
+        return replace(reply, projects=["blog"]) if isinstance(operation, GetInventory) else reply
+
+    monkeypatch.setattr(FakeAgent, "perform", perform_with_blog)
+    remove(project)
+    assert project.expelled == []
