@@ -116,8 +116,11 @@ types: $(READY)
 SEED ?= 1
 SEEDED = PYTHONHASHSEED=$(SEED) PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --randomly-seed=$(SEED)"
 
+# The fast tests keep two cores busy. The core suite often waits, so the linters run beside it.
 test: $(AWS)
-	@$(MAKE) --no-print-directory --jobs 1 --keep-going check test-core
+	@$(MAKE) --no-print-directory test-fast; status=$$?; \
+	  $(MAKE) --no-print-directory --jobs 2 --output-sync --keep-going test-core lint types docs \
+	  && exit $$status
 
 test-%: $(AWS)
 	@$(SEEDED) $(BIN)/python -m tests.run_suites $*

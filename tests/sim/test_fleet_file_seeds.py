@@ -84,9 +84,8 @@ def test_each_rule_finds_its_planted_bug(rule, monkeypatch) -> None:
     assert any(getattr(error, "rule", None) is rule for error in errors)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (*range(1, 8), 138, 240))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [*range(8), 138, 240])
 def test_a_command_that_is_killed_after_any_step_has_written_only_its_plan(seed) -> None:
     assert describe_failure(seed, has_faults=True, kills_at_steps=True) == ""
 

@@ -8,6 +8,7 @@ from itertools import pairwise
 import pytest
 
 from hart.toml import dumps
+from tests.support.marks import mark_long_after_first
 from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import RING, simulated_fleet
 from tests.support.sim.fleet.service import BOUND, CONFIG
@@ -64,7 +65,8 @@ def run(host, *arguments, stdin=""):
 
 
 @pytest.mark.parametrize("template", [FIRST, BOUND], ids=["first", "members"])
-@pytest.mark.parametrize("source", [0, 1])  # The old server sorts before or after the new one.
+# The old server sorts before or after the new one.
+@pytest.mark.parametrize("source", mark_long_after_first([0, 1]))
 def test_clients_follow_a_service_that_moves_with_its_data_at_once(fleet, template, source):
     def apply(owner):
         web = {"ident": "t/web", "roles": ["web"], "binds": ["db:db.default"]}
