@@ -9,7 +9,7 @@ from msgspec.structs import asdict, replace
 
 from stead.apply.ring import Ring
 from stead.hosts import running_jobs
-from stead.plan.restore_plan import RestorePlan
+from stead.plan.restore_plan import RestorePlan, format_undo_command
 from steadlib.cli.console import say, warn
 from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from supervisor.fleet.data.messages import RestoreTogether, StageRestore
@@ -32,6 +32,10 @@ def run_restore(
         for note in point.notes:
             warn(note)
         say(f"restored {name} from {point.describe()}")
+    if command := format_undo_command(points):
+        if plan.former_revision:
+            command = f"stead rollback {plan.former_revision}, and then {command}"
+        say(f"to undo this restore: {command}")
     return points
 
 

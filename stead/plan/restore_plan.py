@@ -6,7 +6,7 @@ Each service is a *part* of the restore. A replicated part, or else one that the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -17,6 +17,7 @@ from supervisor.base import clock
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.status_types import FleetRevision
 from supervisor.fleet.data.messages import RestoreService
+from supervisor.model.backups.tasks import RestorePoint
 from supervisor.model.lifecycle.order import start_order
 from supervisor.model.spec.spec import Topology
 
@@ -25,18 +26,19 @@ BEFORE_REVISION_S: Final = 0.001
 
 
 class RestorePart(Struct, frozen=True, kw_only=True):
-    """A request with the member ID of its host. `subject` and `source` describe it."""
+    """A request with the member ID of its host, and the data that its dry run has chosen."""
 
     host: str
     request: RestoreService
     subject: str
-    source: str
+    point: RestorePoint
 
 
 class RestorePlan(Struct, frozen=True, kw_only=True):
     lead: RestorePart
     followers: tuple[RestorePart, ...]
     lines: tuple[PlanLine, ...]
+    former_revision: int = 0  # The revision that runs now, if the restore returns to another one.
 
 
 def plan_restore(parts: Sequence[RestorePart], declaration: Declaration) -> RestorePlan:
@@ -46,7 +48,7 @@ def plan_restore(parts: Sequence[RestorePart], declaration: Declaration) -> Rest
     names = sorted(start_order(specs), key=lambda name: specs[name].topology is not Topology.LEADER)
     lead, *followers = (by_name[name] for name in names)
     lines = [
-        PlanLine("restore", part.subject, f"replace its data with {part.source}", is_removal=True)
+        PlanLine("restore", part.subject, describe_part(part), is_removal=True)
         for part in (lead, *followers)
     ]
     clients = sorted(set[str]().union(*map(declaration.list_clients, names)))
@@ -57,6 +59,23 @@ def plan_restore(parts: Sequence[RestorePart], declaration: Declaration) -> Rest
         reason = "in their running work, and run their release hooks again"
         lines.append(PlanLine("interrupt", ", ".join(clients), reason))
     return RestorePlan(lead=lead, followers=tuple(followers), lines=tuple(lines))
+
+
+def describe_part(part: RestorePart) -> str:
+    text = f"replace its data with {part.point.describe()}"
+    if part.point.undo_id:
+        return f"{text}; a further restore can undo this"
+    return text
+
+
+def format_undo_command(points: Mapping[str, RestorePoint]) -> str:
+    """Return the command that undoes a restore for all services that allow it, or else ""."""
+    undo_ids = {name: point.undo_id for name, point in points.items() if point.undo_id}
+    if not undo_ids:
+        return ""
+    options = " ".join(f"--service {name}" for name in undo_ids)
+    (undo_id,) = set(undo_ids.values())
+    return f"stead restore {options} {undo_id}"
 
 
 def find_deployment(history: Sequence[FleetRevision], name: str) -> FleetRevision:

@@ -36,13 +36,14 @@ from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import PublishFleet
 from supervisor.fleet.revision_building import PausedRestore
 from supervisor.model.backups.tasks import RestorePoint, Stage
+from supervisor.model.backups.undo_ids import is_undo_id
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
 from supervisor.model.spec.windows import explain_closed_windows
 
 
 def build_stage(host: Host, request: RestoreService) -> Stage:
     name = request.service
-    if request.source is None:
+    if request.source is None and not is_undo_id(request.backup_id):
         require_backups(host, name)
     return Stage(
         service=name,
@@ -119,7 +120,12 @@ async def lead_restore(
         if request.dry_run:
             return point
         await data.restore_lead.begin(pending, wish, say)
-    host.journal.write("service", name, "restore requested", by=format_author(host, request))
+    message = "restore requested"
+    if point.undo_id:  # The restore may stay although the command fails or is interrupted.
+        naming = f"the replaced data gets the ID {point.undo_id}"
+        message += f"; {naming}"
+        say(naming)
+    host.journal.write("service", name, message, by=format_author(host, request))
     keeper.step()
     if request.wait_s:
         hosts = {name: host.sys.member_id, **wish.followers}

@@ -8,7 +8,7 @@ restored too, they are a step of the apply that returns to its revision, as in `
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import click
@@ -54,6 +54,7 @@ from supervisor.fleet.data.messages import BackUpService, RestoreService
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.tasks import RestorePoint
+from supervisor.model.backups.undo_ids import is_undo_id
 lazy from stead.cli.fleet.applying import apply_at
 lazy from stead.cli.fleet.rollback import prepare_return
 
@@ -128,7 +129,8 @@ def restore(
 
     The backups are loaded and verified first. Then the services that use the data finish their work
     and stop until it is back, and run their release hooks again. If the application fails with the
-    restored data, everything returns to its former state. The replaced data is kept on each host.
+    restored data, everything returns to its former state. The replaced data is kept on its host,
+    and the command prints an ID with which a further restore brings it back.
     To rebuild a fleet on new hosts, run `stead apply` instead.
 
     Beside fleet.toml, you can also run this command as `stead restore`.
@@ -150,8 +152,12 @@ def restore(
         moment = restore_plan.get_moment_before(deployment)
         with_release = from_env is None
     wants_all = bool(from_env or with_release) and not (backup_id or from_service)
-    services = choose_restored_services(state, names, sources, wants_all=wants_all)
-    if len(services) > 1 and (backup_id or from_service):
+    is_undo = is_undo_id(backup_id)
+    needs_backups = not (sources.is_given or is_undo)
+    services = choose_restored_services(
+        state, names, needs_backups=needs_backups, wants_all=wants_all
+    )
+    if len(services) > 1 and (backup_id or from_service) and not is_undo:
         subject = "a backup's ID" if backup_id else "--from-service"
         raise UsageError(subject, "applies to one service", next="name one, or use --at")
     template = RestoreService(
@@ -164,14 +170,14 @@ def restore(
         may_return=not force,
     )
     with ExitStack() as cleanup:
-        chooser, choices = PartChooser(ring, state, sources, cleanup), []
+        chooser, parts = PartChooser(ring, state, sources, cleanup), []
         for name in services:
             is_meant = len(services) == 1 or has_separate_data(state, name)
             request = replace(template, service=name)
-            choices.append(chooser.choose(request, hostname if is_meant else None))
-        plan = restore_plan.plan_restore([part for part, _ in choices], state.fleet.declaration)
+            parts.append(chooser.choose(request, hostname if is_meant else None))
+        plan = restore_plan.plan_restore(parts, state.fleet.declaration)
         if with_release:
-            restored_at = max(point.at for _, point in choices) if moment is None else moment
+            restored_at = max(part.point.at for part in parts) if moment is None else moment
             revision = restore_plan.find_revision_at(state.fleet.history, restored_at)
             return restore_with_revision(state, plan, revision, root, yes=yes, as_json=as_json)
         confirm_plan([f"{line}: {line.reason}" for line in plan.lines], yes=yes)
@@ -196,6 +202,9 @@ def check_options(
     if with_release and sources.environment is not None:
         advice = "omit it; the environment keeps its own releases, and runs their migrations"
         raise UsageError("--with-release", "cannot be combined with --from-env", next=advice)
+    if is_undo_id(backup_id) and (with_release or sources.is_given):
+        advice = "omit --with-release, --from, --from-env and --from-service"
+        raise UsageError(backup_id, "only names data that a restore has replaced", next=advice)
 
 
 def read_history(state: RingState, sources: SourceOptions) -> list[FleetRevision]:
@@ -219,9 +228,9 @@ class PartChooser:
         self._ring, self._state, self._sources = ring, state, sources
         self._cleanup = cleanup
 
-    def choose(
-        self, request: RestoreService, hostname: str | None
-    ) -> tuple[RestorePart, RestorePoint]:
+    def choose(self, request: RestoreService, hostname: str | None) -> RestorePart:
+        if is_undo_id(request.backup_id):
+            return self._find_replaced_data(request, hostname)
         ring, state, name = self._ring, self._state, request.service
         own_id = "" if self._sources.is_given else request.backup_id
         host = choose_restoring_host(ring, state, name, own_id, hostname)
@@ -233,16 +242,35 @@ class PartChooser:
             allows_differences=request.allows_differences,
         )
         request, point = self._preview(request, wish)
-        if self._needs_backup_first(wish, point):
+        if self._can_save_missing_files(name, point):
             self._back_up(name, host)
             request, point = self._preview(request, wish)
         if wish.at is None:  # A newer backup may be made while the operator is reading.
             request = replace(request, backup_id=point.backup_id)
-        subject = name
-        if has_separate_data(state, name):
-            subject = f"{name} on {state.name_members([host])[0]}"
-        part = RestorePart(host=host, request=request, subject=subject, source=point.describe())
-        return part, point
+        return self._build_part(host, request, point)
+
+    def _find_replaced_data(self, request: RestoreService, hostname: str | None) -> RestorePart:
+        """Return the part on the host that keeps the data, which may no longer be the leader."""
+        ring, state, name = self._ring, self._state, request.service
+        if hostname is None:
+            hosts = list_reachable_hosts(state, name)
+        else:
+            hosts = [choose_restoring_host(ring, state, name, "", hostname)]
+        for host in hosts:
+            with suppress(NotFoundError):
+                point = ring.send_to(host, replace(request, dry_run=True))
+                return self._build_part(host, request, point)
+        raise NotFoundError(
+            request.backup_id,
+            f"is not on {hostname or f'any reachable host of {name}'}",
+            next="start the host that was restored, or choose a backup from stead backup --list",
+        )
+
+    def _build_part(self, host: str, request: RestoreService, point: RestorePoint) -> RestorePart:
+        subject = request.service
+        if has_separate_data(self._state, request.service):
+            subject += f" on {self._state.name_members([host])[0]}"
+        return RestorePart(host=host, request=request, subject=subject, point=point)
 
     def _preview(self, request: RestoreService, wish: Wish) -> tuple[RestoreService, RestorePoint]:
         """Return the request with its source, and the data that it would restore."""
@@ -250,16 +278,15 @@ class PartChooser:
         request = replace(request, source=self._cleanup.enter_context(opening))
         return request, self._ring.send_to(wish.host, replace(request, dry_run=True))
 
-    def _needs_backup_first(self, wish: Wish, point: RestorePoint) -> bool:
-        """Return whether a restore to a moment replaces files that no backup may have yet.
+    def _can_save_missing_files(self, service: str, point: RestorePoint) -> bool:
+        """Return whether only the live data has the files since the chosen backup.
 
-        The moment itself may need them, and so does a further restore that undoes this one. Without
-        a moment, a new backup could become the chosen one, or make that expire.
+        That backup is then the newest, so a further one cannot make it expire.
         """
-        status = get_status(self._state, wish.service)
-        is_own = self._sources in (SourceOptions(), SourceOptions(service=wish.service))
-        is_moment = wish.at not in (None, LATEST)
-        return is_own and is_moment and bool(point.files_at) and not status.emptied_on
+        status = get_status(self._state, service)
+        is_own = self._sources in (SourceOptions(), SourceOptions(service=service))
+        is_live = is_own and point.generation == status.generation and not status.emptied_on
+        return is_live and bool(point.missing_until) and not point.later_backup_id
 
     def _back_up(self, service: str, restoring_host: str) -> None:
         is_separate = has_separate_data(self._state, service)
@@ -291,6 +318,9 @@ def restore_with_revision(
                 f"has been added, renamed or moved since revision {revision.revision}",
                 next=f"run stead rollback {revision.revision}, and then restore the data with --at",
             )
+    running = restore_plan.find_revision_at(state.fleet.history, LATEST)
+    if running.revision != revision.revision:
+        plan = replace(plan, former_revision=running.revision)
     can_prompt = has_terminal() and not as_json
     options = replace(
         options, root=root, restore=plan, yes=yes, can_prompt=can_prompt, as_json=as_json
@@ -328,11 +358,11 @@ def choose_restoring_host(
 
 
 def choose_restored_services(
-    state: RingState, names: Sequence[str], sources: SourceOptions, *, wants_all: bool
+    state: RingState, names: Sequence[str], *, needs_backups: bool, wants_all: bool
 ) -> list[str]:
     """Return the named services, or else those that have data, if that is what the user means."""
     with_data = [item.service for item in state.fleet.data if item.has_data]
-    if sources.is_given:
+    if not needs_backups:
         chosen = dict.fromkeys(names or (with_data if wants_all else ()))
         receivers = [choose_receiving_service(state, name) for name in chosen]
         return receivers or [choose_receiving_service(state, None)]

@@ -37,6 +37,7 @@ from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
+from supervisor.backups.worker import replaced_data
 from supervisor.backups.worker.sources import Repositories, open_source
 from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
@@ -63,6 +64,7 @@ from supervisor.model.backups.tasks import (
     Task,
     get_private_dir,
 )
+from supervisor.model.backups.undo_ids import is_undo_id
 
 EMPTY_PURPOSE: Final = "empty"
 # More damaged backups in a row mean that the repository is broken.
@@ -266,15 +268,24 @@ def _choose(task: Stage, repositories: Repositories) -> tuple[Selection | None, 
         selection = select(task, snapshots, entries)
         if source is None:
             return selection, _find_newest_generation(snapshots, entries)
-    # The generations of a source mean nothing here. The service's own location may be the problem
-    # that this restore solves, and the ring also knows the latest generation.
+    return selection, _read_own_generation(task)  # Those of a source mean nothing here.
+
+
+def _read_own_generation(task: Stage) -> int:
+    """Return the highest generation at the service's own location, or 0 if that is unreadable.
+
+    The location may be the problem that this restore solves, and the ring also knows the number.
+    """
     with suppress(SteadError):
-        return selection, 0 if task.dry_run else read_generation(task)
-    return selection, 0
+        return 0 if task.dry_run else read_generation(task)
+    return 0
 
 
 def stage(task: Stage) -> RestorePoint | None:
     data, place = open_data_set(task), get_place(task)
+    if is_undo_id(task.backup_id):
+        point = replaced_data.stage(task, data)
+        return msgspec.structs.replace(point, newest_generation=_read_own_generation(task))
     if task.login is not None:
         with suppress(SteadError):  # The location has what the archiver has saved so far.
             ServiceArchiveHost(data, place, 0, task.login).save_spool(place)
@@ -381,6 +392,8 @@ def switch(task: Switch) -> str:
         exchange.apply()
         if task.undone_generation:
             staged.rmdir()
+        if task.undo_id:
+            replaced_data.write_record(former, task.undo_id)
     if any(former.iterdir()):
         return str(work_directory.unpin(former))
     former.rmdir()

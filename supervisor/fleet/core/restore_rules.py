@@ -12,6 +12,7 @@ the restore: every other part begins its generation when it sees it, even after 
   and their clients have finished their steps. If the data returns then, the change fails too.
 - Nothing returns to a state that did not work, or after another host has taken the data over.
 - If the lead is lost while it watches, the restore stays.
+- The operator can undo a restore that has stayed, with a further restore of the replaced data.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from msgspec import Struct
 
 from supervisor.fleet.core.change import Change, ChangeProgress
 from supervisor.fleet.core.data_reports import Generation, PendingRestore
+from supervisor.fleet.core.data_start_rules import Situation
 from supervisor.model.lifecycle.events import TRIAL_S
 
 # A lead that is cut off loses its lease within this time, and then no longer returns the data.
@@ -56,6 +58,17 @@ def judge_change(progress: ChangeProgress | None, change: Change | None) -> Chan
     steps = (item for item in progress.steps if item.step.group in change.restore.groups)
     is_open = progress.change.id == change.id and not all(item.is_passed for item in steps)
     return ChangeStanding.OPEN if is_open else ChangeStanding.ENDED
+
+
+def is_primary(seen: Situation) -> bool:
+    """Return whether this host's copy of the data has every write, unlike that of a standby."""
+    return seen.is_leading or not seen.is_replicated
+
+
+def can_be_undone(seen: Situation) -> bool:
+    """Return whether a further restore could bring back what this host has now."""
+    needs_data = bool(seen.kind) or seen.is_replicated
+    return is_primary(seen) and not (needs_data and seen.is_empty)
 
 
 class PartSituation(Struct, frozen=True, kw_only=True):

@@ -58,7 +58,7 @@ from supervisor.fleet.core.data_start_rules import (
     is_sole_survivor,
 )
 from supervisor.fleet.core.release_choice import is_bundled
-from supervisor.fleet.core.restore_rules import PartAction
+from supervisor.fleet.core.restore_rules import PartAction, can_be_undone, is_primary
 from supervisor.fleet.data import checkpoints, observer
 from supervisor.fleet.data.backup_scheduler import ServiceBackups, read_location
 from supervisor.fleet.data.client_pause import ClientPause, PausedClient
@@ -80,6 +80,7 @@ from supervisor.fleet.data.standby_log import StandbyLog
 from supervisor.fleet.data.temporary_files import TemporaryFiles
 from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.tasks import Convert, FetchCopy, RestorePoint, Stage, Switch
+from supervisor.model.backups.undo_ids import format_undo_id
 from supervisor.model.lifecycle.events import Event, ServiceState
 from supervisor.model.spec.spec import Topology
 from supervisor.model.template_rendering.release import PreparedRelease
@@ -503,6 +504,8 @@ class ServiceData:
         pending = self._part.get_pending(view)
         if is_staged and known.is_return and pending is not None:
             task = replace(task, undone_generation=pending.number)
+        elif is_staged and known.restore_id:
+            task = replace(task, undo_id=format_undo_id(known.restore_id))
         if known.is_replacement:
             self._repeat_release_hook()
         former = await self.shared.run_alone(partial(run_task, self._host, task))
@@ -604,6 +607,8 @@ class ServiceData:
             point = await self._stage(view, task, say)
             if point is None:
                 raise NotFoundError(self._name, "has no backup", next="stead backup --list")
+            if can_be_undone(seen):
+                point = replace(point, undo_id=format_undo_id(restore_id))
             yield point, self._describe_part(restore_id, task, point)
         finally:
             self._is_restoring = False
@@ -614,7 +619,6 @@ class ServiceData:
         if service is None or seen is None:
             raise ConflictError(self._name, "has been unloaded", next="stead fleet status")
         is_working = (service.serving or service.spec.is_job) and not is_emptied(seen)
-        is_primary = seen.is_leading or not seen.is_replicated
         return PendingRestore(
             id=restore_id,
             lead=self._name,
@@ -623,7 +627,7 @@ class ServiceData:
             token=format_restore_token(restore_id, task, point, is_recovery=seen.is_loss_confirmed),
             origin=describe_restore(point),
             stored_number=point.newest_generation,
-            may_return=is_working and is_primary and decide(seen) is Verdict.START,
+            may_return=is_working and is_primary(seen) and decide(seen) is Verdict.START,
         )
 
     def await_lead(self, pending: PendingRestore) -> None:

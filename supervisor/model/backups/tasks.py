@@ -22,6 +22,7 @@ from supervisor.model.backups.moments import (
     describe_missing_files,
     describe_moment,
 )
+from supervisor.model.backups.undo_ids import is_undo_id
 from supervisor.model.database_usage import DatabaseUsage
 
 ROOT_VARIABLE: Final = "STEAD_AGENT_ROOT"
@@ -215,7 +216,7 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
     """The data that a restore has chosen.
 
     Attributes:
-        backup_id: Empty if the data comes only from PostgreSQL's log.
+        backup_id: Empty if the data comes only from PostgreSQL's log. It may be an undo ID.
         at: The moment to which the data returns, except for files with a later `files_at`.
         files_at: The moment that the files reach, or 0 for a database server.
         later_backup_id: The backup that has the files which were written after `at`.
@@ -224,6 +225,7 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
         has_data: False if the backup has only settings.
         newest_generation: The highest generation at the service's own location.
         is_foreign: Whether the data is from anywhere but that location. `source` then names it.
+        undo_id: The ID that restores the data which this restore replaces, if that is possible.
     """
 
     backup_id: str
@@ -239,8 +241,12 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
     is_foreign: bool = False
     source: str = ""
     notes: list[str] = []
+    undo_id: str = ""
 
     def describe(self) -> str:
+        if is_undo_id(self.backup_id):
+            contents = "the data" if self.has_data else "the empty directory"
+            return f"{contents} that a restore replaced at {describe_moment(self.at)}"
         data = "PostgreSQL's log" if self.is_from_log else f"backup {self.backup_id}"
         host = f" of {self.host}" if self.host else ""
         source = f" ({self.source})" if self.source else ""
@@ -290,6 +296,7 @@ class Switch(Task[str], frozen=True, kw_only=True):
     generation: int
     has_staged_data: bool
     undone_generation: int = 0  # If set, the data that this generation has replaced comes back.
+    undo_id: str = ""  # If set, a later `Stage` finds the former data under this `backup_id`.
 
 
 # --- Moves

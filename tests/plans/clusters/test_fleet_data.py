@@ -127,6 +127,35 @@ def test_a_dropped_table_returns_on_all_members_after_two_changes_of_leader(tmp_
         fleet.command("fleet", "status", "--check")
 
 
+def test_a_restore_is_undone_with_every_write_after_a_change_of_leader(tmp_path):
+    with start_data_fleet(tmp_path, "postgresql") as fleet:
+        fleet.replicate()
+        for number in range(3):
+            fleet.add_host(number, "db")
+        fleet.apply()
+        token = fleet.command("sup", "token", "create", "--name=ci", "--role=administer")
+        fleet.variables["STEAD_SUP_TOKEN"] = token.out.strip()
+        with fleet.writing("postgresql"):
+            fleet.await_backup("postgresql")
+            fleet.await_log()
+            result = fleet.command("fleet", "restore", "--at=latest", "--yes", "--json")
+        point, kept_rows = json.loads(result.out), fleet.list_rows()
+        writes = fleet.acknowledged["postgresql"]
+        dropped_rows = writes.keys() - kept_rows
+        assert min(writes[number] for number in dropped_rows) > point["at"]
+        successor = (fleet.find_leader() + 1) % 3
+        fleet.command("lease", "promote", "postgresql.default", f"h{successor}")
+        fleet.until("the leader changes", lambda: fleet.find_leader() == successor)
+
+        fleet.command("fleet", "restore", point["undo_id"], "--yes")
+
+        for number in fleet.hosts:
+            assert fleet.list_rows(on=number) >= set(range(max(dropped_rows))) & writes.keys()
+            assert fleet.list_rows(on=number) >= dropped_rows
+        with fleet.writing("postgresql"):
+            fleet.await_log()
+
+
 def test_a_fleet_that_has_lost_all_hosts_is_rebuilt_from_its_file_and_its_key(tmp_path):
     with start_data_fleet(tmp_path, "postgresql", "redis", "uploads") as fleet:
         fleet.replicate()

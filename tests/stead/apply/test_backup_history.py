@@ -10,7 +10,6 @@ from hart.toml import dumps
 from stead.cli.fleet import backup
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
-from supervisor.base import clock
 from supervisor.fleet.core import host_reports
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import get_transfers_dir
@@ -99,24 +98,39 @@ def test_a_moment_gets_the_files_that_only_the_live_data_has(fleet, location):
 
 
 @LONG
-def test_a_restore_of_the_wrong_moment_can_be_undone(fleet):
+@pytest.mark.parametrize("choice", ["--at=100s", "--at=latest", "the ID", "the newest"])
+def test_a_wrong_restore_can_be_undone(fleet, choice):
     host = fleet.hosts[0]
     apply(fleet, render(LOCATION, a=None), "--yes")
-    save(fleet, host, "a", "1")
+    first = save(fleet, host, "a", "1")
     fleet.wait(120)
     write_dated(host, "a", "2")
     run(host, "fleet", "backup")
     fleet.wait(5)
     write_dated(host, "a", "3")
-    fleet.wait(20)
-    before_mistake = clock.wall()
-    fleet.wait(10)
+    fleet.wait(30)
+    options = {"the ID": [first], "the newest": []}.get(choice, [choice])
+    restored = {"1"} if choice in ("--at=100s", "the ID") else {"1", "2"}
 
-    run(host, "fleet", "restore", "--at=100s", "--yes")
-    assert list_data(host, "a") == {"1"}
-    run(host, "fleet", "restore", f"--at={describe_moment(before_mistake)}", "--yes")
-
+    point = json.loads(run(host, "fleet", "restore", *options, "--yes", "--json"))
+    assert list_data(host, "a") == restored
+    point = json.loads(run(host, "fleet", "restore", point["undo_id"], "--yes", "--json"))
     assert list_data(host, "a") == {"1", "2", "3"}
+
+    assert (restore(host, "a", point["undo_id"]), list_data(host, "a")) == (0, restored)
+    assert restore(host, "a", "undo-00000000") == NotFoundError.exit_code
+    assert restore(host, "a", point["undo_id"], "--with-release") == UsageError.exit_code
+
+
+@LONG
+def test_a_restore_from_another_source_is_undone_without_a_backup(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, render("", a=None, b=None), "--yes")
+    save(fleet, host, "a", "1")
+    options = ("--service=b", "--from-service=a", "--yes", "--json")
+    point = json.loads(run(host, "fleet", "restore", *options))
+
+    assert (restore(host, "b", point["undo_id"]), list_data(host, "b")) == (0, set())
 
 
 @LONG

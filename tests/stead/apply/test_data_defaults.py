@@ -130,8 +130,10 @@ def test_each_hosts_separate_data_is_backed_up_and_restored(fleet, environ, sett
     backup_id = next(item.id for item in saved if item.names == {"2"})
     listed = json.loads(succeed(first, "fleet", "backup", "--list", "--json"))
     assert backup_id in [row["id"] for row in listed]
-    succeed(first, "fleet", "restore", backup_id, "--yes")
+    point = json.loads(succeed(first, "fleet", "restore", backup_id, "--yes", "--json"))
     assert (list_data(first, "db"), list_data(second, "db")) == ({"1"}, {"2"})
+    succeed(first, "fleet", "restore", point["undo_id"], "--yes")
+    assert (list_data(first, "db"), list_data(second, "db")) == ({"1"}, {"2", "4"})
 
 
 @pytest.mark.parametrize(("host_count", "is_replaced"), [(1, False), (2, False), (2, True)])

@@ -1,5 +1,7 @@
 """Several services, and the release of their time, are restored together or not at all."""
 
+import re
+
 import pytest
 
 from steadlib.errors import ConflictError, ServiceError
@@ -47,6 +49,16 @@ def test_everything_returns_if_the_application_fails(shop, with_release, rejecte
     assert result.returncode == ServiceError.exit_code, result.stderr
     assert shop.read_state() == shop.as_before
     shop.fleet.wait(60)
+    assert shop.read_state() == shop.as_before
+
+
+@RELEASES
+def test_the_printed_commands_undo_the_restore_of_all_services(shop, with_release):
+    result = shop.restore(with_release=with_release)
+
+    for command in re.findall(r"stead ([^,\n]*(?:rollback|restore) [^,\n]+)", result.stderr):
+        run(shop.db, "--env", str(shop.path), *command.split(), "--yes")
+
     assert shop.read_state() == shop.as_before
 
 

@@ -33,6 +33,7 @@ from supervisor.health import database_checks
 from supervisor.model.backups import log_requests, tasks
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
 from supervisor.model.backups.source_paths import RECOVERY_FILE, get_transfers_dir
+from supervisor.model.backups.undo_ids import is_undo_id
 from supervisor.model.database_usage import DatabaseUsage
 from supervisor.service.data import access
 from tests.support.sim.fleet.patches import get_loop
@@ -209,7 +210,20 @@ class DataWorker:
         (directory := get_transfers_dir(machine.root) / task.transfer).mkdir(parents=True)
         (directory / RECOVERY_FILE).write_text(task.transfer)
 
+    def _stage_replaced(self, machine, task):
+        record = machine.root.path / f"{task.backup_id}-{task.service}"
+        if not record.exists():
+            raise NotFoundError(task.backup_id, "is not here")
+        names, replaced_at = json.loads(record.read_text())
+        if not task.dry_run:
+            self._write_staged(machine, task.service, names)
+        return tasks.RestorePoint(
+            backup_id=task.backup_id, at=replaced_at, has_data=bool(names), is_foreign=True
+        )
+
     def _stage(self, machine, task):
+        if is_undo_id(task.backup_id):
+            return self._stage_replaced(machine, task)
         if (chosen := self._choose(task)) is None:
             return None
         own = self._open_place(task.location, task.service)
@@ -246,6 +260,9 @@ class DataWorker:
             staged = kept.with_name(f"replaced-{task.service}-{task.undone_generation}")
         if not kept.exists():  # The task may be repeated.
             kept.write_text(json.dumps(sorted(list_data(machine, task.service))))
+        if task.undo_id:
+            record = [json.loads(kept.read_text()), clock.wall()]
+            kept.with_name(f"{task.undo_id}-{task.service}").write_text(json.dumps(record))
         former = list(directory.iterdir())
         for path in former:
             path.unlink()
