@@ -9,7 +9,7 @@ from msgspec.structs import asdict, replace
 
 from stead.apply.ring import Ring
 from stead.hosts import running_jobs
-from stead.plan.restore_plan import RestorePlan, format_undo_command
+from stead.plan.restore_plan import RestorePlan, describe_result, format_undo_command
 from steadlib.cli.console import say, warn
 from steadlib.errors import ErrorCode, SteadError, UnavailableError
 from supervisor.fleet.data.messages import RestoreTogether, StageRestore
@@ -28,10 +28,11 @@ def run_restore(
     except SteadError as error:
         _add_advice(error, plan.lead.request.service)
         raise
-    for name, point in points.items():
+    for part in (plan.lead, *plan.followers):
+        point = points[part.request.service]
         for note in point.notes:
             warn(note)
-        say(f"restored {name} from {point.describe()}")
+        say(describe_result(part, point))
     if command := format_undo_command(points):
         if plan.former_revision:
             command = f"stead rollback {plan.former_revision}, and then {command}"

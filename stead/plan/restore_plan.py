@@ -17,6 +17,7 @@ from supervisor.base import clock
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.status_types import FleetRevision
 from supervisor.fleet.data.messages import RestoreService
+from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.tasks import RestorePoint
 from supervisor.model.lifecycle.order import start_order
 from supervisor.model.spec.spec import Topology
@@ -63,9 +64,28 @@ def plan_restore(parts: Sequence[RestorePart], declaration: Declaration) -> Rest
 
 def describe_part(part: RestorePart) -> str:
     text = f"replace its data with {part.point.describe()}"
+    if _ends_with_log(part.request, part.point):
+        text += (
+            " or later, up to where the log ends when loading begins; any writes that are "
+            "acknowledged after that, until the service stops, are left out"
+        )
     if part.point.undo_id:
-        return f"{text}; a further restore can undo this"
+        text += "; a further restore can undo this"
     return text
+
+
+def describe_result(part: RestorePart, point: RestorePoint) -> str:
+    text = f"restored {part.request.service} from {point.describe()}"
+    if _ends_with_log(part.request, point):
+        text += (
+            f"; any writes that were acknowledged after {describe_moment(point.at)} are left out"
+        )
+    return text
+
+
+def _ends_with_log(request: RestoreService, point: RestorePoint) -> bool:
+    """Return whether the log's end is the cut-off. A live server takes writes during the replay."""
+    return request.is_latest and point.is_from_log
 
 
 def format_undo_command(points: Mapping[str, RestorePoint]) -> str:

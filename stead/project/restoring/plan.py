@@ -99,7 +99,7 @@ def describe_moments(
             others = "SQLite databases" if options.origin else "settings and SQLite databases"
             lines.append(f"{others} as of {describe_moment(chosen.backup.at)}, from {source}")
             title = "files"
-            source = f"{source}, {describe_later_files(chosen.later.id)}"
+            source += f", {describe_later_files(chosen.later.id, chosen.backup.at, moment)}"
         elif kind == "postgresql" and chosen.log:
             part = "the end of the log" if chosen.log.recovery.at is None else "the log"
             source = f"{part} in {chosen.log.source.name}"

@@ -6,19 +6,19 @@ led to it. A *holder* is another host that has the current data.
 
 from __future__ import annotations
 
-from typing import Final, assert_never
+from typing import assert_never
 
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.data_reports import TEXT_MAX
 from supervisor.fleet.core.data_start_rules import Situation, Verdict
 from supervisor.model.backups.tasks import RestorePoint
 from supervisor.service.data.guard import DataObstacle
 
-NOTES_LENGTH_MAX: Final = 600  # The description is part of a fact.
-
 
 def describe_restore(point: RestorePoint) -> str:
-    notes = f"; {summarize_names(point.notes)}"[:NOTES_LENGTH_MAX] if point.notes else ""
-    return f"restored from {point.describe()}; any later writes are lost{notes}"
+    notes = f"; {summarize_names(point.notes)}" if point.notes else ""
+    text = f"restored from {point.describe()}; any later writes are lost{notes}"
+    return text[:TEXT_MAX]  # The description is part of a fact.
 
 
 def format_restore_command(service: str, hostname: str) -> str:

@@ -9,15 +9,24 @@ from typing import Final
 LATEST: Final = math.inf
 
 
-def describe_later_files(backup_id: str) -> str:
-    return f"with the newer ones that backup {backup_id} still has unchanged"
+def describe_later_files(backup_id: str, since: float, until: float) -> str:
+    """Describe the files that a later backup adds to the one of `since`, for the moment `until`."""
+    return (
+        f"with the newer ones from backup {backup_id}; a file written "
+        f"{_describe_period(since, until)} is missing or older if it was changed again or deleted "
+        "before that backup"
+    )
 
 
 def describe_missing_files(since: float, until: float, *, is_partial: bool) -> str:
-    period = f"between {describe_moment(since)} and {describe_moment(until)}"
+    period = _describe_period(since, until)
     if is_partial:
         return f"files written {period} may be missing, because the next backup is incomplete"
     return f"the files written {period} are missing, because no backup has them"
+
+
+def _describe_period(since: float, until: float) -> str:
+    return f"between {describe_moment(since)} and {describe_moment(until)}"
 
 
 def describe_moment(moment: float) -> str:

@@ -259,7 +259,7 @@ class RestorePoint(Struct, frozen=True, kw_only=True):
             return (
                 f"{text}, and the files other than databases as of "
                 f"{describe_moment(self.files_at)}, "
-                f"{describe_later_files(self.later_backup_id)}"
+                f"{describe_later_files(self.later_backup_id, self.at, self.files_at)}"
             )
         return text
 
