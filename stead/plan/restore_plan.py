@@ -70,8 +70,8 @@ def describe_part(part: RestorePart) -> str:
             "acknowledged after that, until the service stops, are left out"
         )
     if part.point.undo_id:
-        text += "; a further restore can undo this"
-    return text
+        return f"{text}; a further restore can undo this"
+    return f"{text}; this gets no undo ID"
 
 
 def describe_result(part: RestorePart, point: RestorePoint) -> str:

@@ -149,9 +149,9 @@ def test_a_restore_is_undone_with_every_write_after_a_change_of_leader(tmp_path)
 
         fleet.command("fleet", "restore", point["undo_id"], "--yes")
 
+        former_rows = {row for row in writes if row <= max(dropped_rows)}
         for number in fleet.hosts:
-            assert fleet.list_rows(on=number) >= set(range(max(dropped_rows))) & writes.keys()
-            assert fleet.list_rows(on=number) >= dropped_rows
+            assert fleet.list_rows(on=number) >= former_rows
         with fleet.writing("postgresql"):
             fleet.await_log()
 

@@ -32,5 +32,5 @@ def test_the_end_of_the_log_names_the_cut_off_that_the_replay_has_found(is_lates
     planned, replayed = (RestorePoint(backup_id="", at=at, is_from_log=True) for at in (100, 130))
     part = build_part(planned, is_latest=is_latest)
 
-    assert describe_part(part).endswith(planned.describe()) != is_latest
+    assert (f"{describe_moment(100)} or later" in describe_part(part)) == is_latest
     assert describe_result(part, replayed).count(describe_moment(130)) == 1 + is_latest
