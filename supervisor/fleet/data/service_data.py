@@ -218,8 +218,7 @@ class ServiceData:
         seen, due_at = self._observe(view), inf
         self._is_running_emptied = seen is not None and seen.is_running and is_emptied(seen)
         self._timeline = seen.timeline if seen is not None and self._is_stopped() else None
-        if service is None and view.records.get(self._name).must_switch:
-            # The service has been unloaded, but only this host can pass its data on.
+        if self._must_switch_unasked(view):
             self._request = None
             self._transfer.ensure(view.known, partial(self._switch, view, is_staged=True))
         elif service is None or seen is None:
@@ -245,6 +244,20 @@ class ServiceData:
         return min(
             due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
         )
+
+    def _must_switch_unasked(self, view: RingView) -> bool:
+        """Return whether a switch is due although the service cannot ask to be admitted."""
+        local, service = view.records.get(self._name), self.service
+        if not local.must_switch:
+            return False
+        if service is None:  # It has been unloaded, but only this host can pass its data on.
+            return True
+        # After a restart, the service may wait for a server that waits for this data to return.
+        is_returning = local.known is not None and local.known.is_return and not local.has_joined
+        is_unprepared = self._get_release()[0] is None
+        is_waiting = service.machine.state is ServiceState.WAITING
+        has_processes = not service.are_extra_processes_down or service.overlap.has_old_instance
+        return is_returning and is_unprepared and is_waiting and not has_processes
 
     def _is_worker_busy(self) -> bool:
         """Return whether a backup or a restore is using the data directory."""

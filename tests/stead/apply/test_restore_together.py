@@ -62,6 +62,26 @@ def test_the_printed_commands_undo_the_restore_of_all_services(shop, with_releas
     assert shop.read_state() == shop.as_before
 
 
+def test_a_client_returns_its_data_after_a_restart_while_its_server_waits(shop, monkeypatch):
+    worker, shop.rejecter = shop.fleet.data_worker, "worker"
+    switch, interrupted = worker._switch, []
+
+    def interrupt_first_return(machine, task):
+        if task.service == "web" and task.undone_generation and not interrupted:
+            interrupted.append(task)
+            shop.fleet.world.after(0, shop.web.kill_supervisor)
+            raise ServiceError("the worker", "was killed")
+        return switch(machine, task)
+
+    monkeypatch.setattr(worker, "_switch", interrupt_first_return)
+
+    assert shop.restore(with_release=True).returncode == ServiceError.exit_code
+
+    shop.fleet.wait(60)
+    assert interrupted
+    assert shop.read_state() == shop.as_before
+
+
 def test_force_keeps_data_with_which_the_application_fails(shop):
     shop.rejecter = "web"
 
