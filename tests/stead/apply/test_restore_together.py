@@ -1,5 +1,7 @@
 """Several services, and the release of their time, are restored together or not at all."""
 
+import re
+
 import pytest
 
 from steadlib.errors import ConflictError, ServiceError
@@ -47,6 +49,36 @@ def test_everything_returns_if_the_application_fails(shop, with_release, rejecte
     assert result.returncode == ServiceError.exit_code, result.stderr
     assert shop.read_state() == shop.as_before
     shop.fleet.wait(60)
+    assert shop.read_state() == shop.as_before
+
+
+@RELEASES
+def test_the_printed_commands_undo_the_restore_of_all_services(shop, with_release):
+    result = shop.restore(with_release=with_release)
+
+    for command in re.findall(r"stead ([^,\n]*(?:rollback|restore) [^,\n]+)", result.stderr):
+        run(shop.db, "--env", str(shop.path), *command.split(), "--yes")
+
+    assert shop.read_state() == shop.as_before
+
+
+def test_a_client_returns_its_data_after_a_restart_while_its_server_waits(shop, monkeypatch):
+    worker, shop.rejecter = shop.fleet.data_worker, "worker"
+    switch, interrupted = worker._switch, []
+
+    def interrupt_first_return(machine, task):
+        if task.service == "web" and task.undone_generation and not interrupted:
+            interrupted.append(task)
+            shop.fleet.world.after(0, shop.web.kill_supervisor)
+            raise ServiceError("the worker", "was killed")
+        return switch(machine, task)
+
+    monkeypatch.setattr(worker, "_switch", interrupt_first_return)
+
+    assert shop.restore(with_release=True).returncode == ServiceError.exit_code
+
+    shop.fleet.wait(60)
+    assert interrupted
     assert shop.read_state() == shop.as_before
 
 
