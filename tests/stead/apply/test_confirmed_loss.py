@@ -131,7 +131,7 @@ def test_leftovers_do_not_count_as_data(fleet, environ, leftover, is_departed):
 def test_a_recovery_waits_for_a_long_restore(fleet, environ, monkeypatch):
     leader, standby = start_group(fleet, environ)
     lose_leader_in_restore(fleet, leader)
-    monkeypatch.setattr(data_worker, "TASK_S", (200, 200))
+    monkeypatch.setattr(data_worker, "TASK_S", (150, 150))  # The restore has three tasks.
 
     assert recover(standby).returncode == 0
 
