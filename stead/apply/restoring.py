@@ -36,7 +36,9 @@ def run_restore(
     if command := format_undo_command(points):
         if plan.former_revision:
             command = f"stead rollback {plan.former_revision}, and then {command}"
-        say(f"to undo this restore: {command}")
+        lasting = ", ".join(name for name, point in points.items() if not point.undo_id)
+        exception = f", except for {lasting}" if lasting else ""
+        say(f"to undo this restore{exception}: {command}")
     return points
 
 

@@ -100,8 +100,11 @@ def record_run(data: DataSet, *, is_first: bool) -> Iterator[None]:
     data.update_state(problem="", running_since=0.0, is_test_pending=is_pending)
 
 
-def run_steps(subject: Subject, *, test: bool, is_scheduled: bool) -> None:
-    """Create a backup, check it, and remove expired backups, recording each result in the state."""
+def run_steps(subject: Subject, *, test: bool, is_scheduled: bool, may_expire: bool = True) -> None:
+    """Create a backup, check it, and remove expired backups, recording each result in the state.
+
+    Without `may_expire`, only create it, and leave the rest to the next run.
+    """
     data, state = subject.data, subject.data.read_state()
     backup_repository, report = data.open_repository(), Report()
     backup_repository.unlock()
@@ -116,7 +119,7 @@ def run_steps(subject: Subject, *, test: bool, is_scheduled: bool) -> None:
         save_backup(subject, backup_repository, report, tags)
     except StorageError:
         with suppress(SteadError):  # Expired backups may be waiting for their batch.
-            if backup_repository.is_local and not state.has_failed_test:
+            if may_expire and backup_repository.is_local and not state.has_failed_test:
                 remove_expired(
                     data, backup_repository, backup_repository.list_snapshots(), is_full=True
                 )
@@ -133,7 +136,7 @@ def run_steps(subject: Subject, *, test: bool, is_scheduled: bool) -> None:
     )
     refuse_outdated_host(subject, snapshots)
     is_due = is_maintenance_due(choose_expired(snapshots, now_s), state.checked, now_s)
-    if test or is_due or not is_scheduled:
+    if may_expire and (test or is_due or not is_scheduled):
         may_test = may_test and NEEDS_LOG_TAG not in tags
         check_and_expire(subject, backup_repository, snapshots, test=test, may_test=may_test)
     if data.read_state().has_failed_test:

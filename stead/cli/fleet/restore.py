@@ -8,7 +8,7 @@ restored too, they are a step of the apply that returns to its revision, as in `
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import click
@@ -242,7 +242,7 @@ class PartChooser:
             allows_differences=request.allows_differences,
         )
         request, point = self._preview(request, wish)
-        if self._can_save_missing_files(name, point):
+        if self._needs_backup_first(wish, point):
             self._back_up(name, host)
             request, point = self._preview(request, wish)
         if wish.at is None:  # A newer backup may be made while the operator is reading.
@@ -256,13 +256,17 @@ class PartChooser:
             hosts = list_reachable_hosts(state, name)
         else:
             hosts = [choose_restoring_host(ring, state, name, "", hostname)]
+        cause = f"was not found on {hostname or f'any reachable host of {name}'}"
         for host in hosts:
-            with suppress(NotFoundError):
+            try:
                 point = ring.send_to(host, replace(request, dry_run=True))
+            except NotFoundError as error:
+                cause += f"; {state.name_members([host])[0]}: {error}"
+            else:
                 return self._build_part(host, request, point)
         raise NotFoundError(
             request.backup_id,
-            f"is not on {hostname or f'any reachable host of {name}'}",
+            cause,
             next="start the host that was restored, or choose a backup from stead backup --list",
         )
 
@@ -278,22 +282,23 @@ class PartChooser:
         request = replace(request, source=self._cleanup.enter_context(opening))
         return request, self._ring.send_to(wish.host, replace(request, dry_run=True))
 
-    def _can_save_missing_files(self, service: str, point: RestorePoint) -> bool:
-        """Return whether only the live data has the files since the chosen backup.
+    def _needs_backup_first(self, wish: Wish, point: RestorePoint) -> bool:
+        """Return whether a restore to a moment replaces files that no backup may have yet.
 
-        That backup is then the newest, so a further one cannot make it expire.
+        The moment itself may need them, and so does a later one if this one proves to be too early.
+        Without a moment, the new backup would become the chosen one.
         """
-        status = get_status(self._state, service)
-        is_own = self._sources in (SourceOptions(), SourceOptions(service=service))
-        is_live = is_own and point.generation == status.generation and not status.emptied_on
-        return is_live and bool(point.missing_until) and not point.later_backup_id
+        status = get_status(self._state, wish.service)
+        is_own = self._sources in (SourceOptions(), SourceOptions(service=wish.service))
+        is_moment = wish.at not in (None, LATEST)
+        return is_own and is_moment and bool(point.files_at) and not status.emptied_on
 
     def _back_up(self, service: str, restoring_host: str) -> None:
         is_separate = has_separate_data(self._state, service)
         say(f"backing up {service}, to keep the files that were written since its last backup")
         try:
             host = restoring_host if is_separate else choose_host(self._state, service)
-            self._ring.send_to(host, BackUpService(service=service))
+            self._ring.send_to(host, BackUpService(service=service, may_expire=False))
         except SteadError as error:  # The plan names the files that are missing then.
             say(f"the backup has failed: {error}")
 

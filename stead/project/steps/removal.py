@@ -41,6 +41,7 @@ from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import (
     ConflictError,
+    DeniedError,
     ErrorCode,
     LimitError,
     NotFoundError,
@@ -339,7 +340,7 @@ def expel(hosts: Hosts, member_id: str, login: str) -> bool:
     """Replace the ring key, and return whether the reachable hosts have confirmed the new one."""
     try:
         reply = hosts.configured[0].send(ExpelMember(member=member_id, keeps_tokens=True))
-    except (ConflictError, LimitError, NotFoundError) as error:
+    except (ConflictError, DeniedError, LimitError, NotFoundError, UnavailableError) as error:
         warn(f"{login} may still know the ring key: {with_next(error)}")
         return False
     if reply.waiting_for:

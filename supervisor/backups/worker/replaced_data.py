@@ -13,12 +13,13 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from hart.runtime.database_data import opens_data
+from hart.runtime.database_data import opens_data, read_redis_version
 from steadlib.errors import ConflictError, NotFoundError, StorageError
 from steadlib.files import write_atomic
 from supervisor.backups import databases, work_directory
 from supervisor.backups.data_directory import chown_tree
 from supervisor.backups.data_set import DataSet
+from supervisor.backups.database_backups import redis
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.programs import run_guarded
 from supervisor.backups.restic import DETAIL_MAX
@@ -94,12 +95,16 @@ def _require_usable(task: Stage, record: Record, former: Path) -> None:
     if record.is_empty:
         if task.kind:
             raise ConflictError(task.service, "had no database before that restore", next=advice)
-    elif not former.is_dir():
+    elif not any(former.glob("*")):
         raise ConflictError(subject, "has been deleted, or has been put back already", next=advice)
-    elif task.kind == "postgresql":
+    elif task.kind == "postgresql" or (task.kind == "redis" and _has_redis_version(former)):
         package = databases.find_package(task.service, task.release)
         if not opens_data(ROOT, package.ident, former):
             raise ConflictError(subject, f"cannot be opened by {package.ident}", next=advice)
+
+
+def _has_redis_version(former: Path) -> bool:
+    return bool(read_redis_version(former / redis.SNAPSHOT_FILE))
 
 
 def _copy(former: Path, staged: Path) -> None:

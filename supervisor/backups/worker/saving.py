@@ -70,7 +70,9 @@ def back_up(task: BackUp) -> None:
                 tags=[f"{OWNER_TAG}{task.owner}", f"{CHECKPOINT_TAG}{task.checkpoint}"],
                 saves_packages=place != HOST_PLACE,
             )
-            run_steps(subject, test=task.test, is_scheduled=task.is_scheduled)
+            run_steps(
+                subject, test=task.test, is_scheduled=task.is_scheduled, may_expire=task.may_expire
+            )
 
 
 def prepare_repository(repository: Repository, *, was_used: bool) -> None:

@@ -255,12 +255,20 @@ class ServiceBackups:
         self._may_have_access = False
 
     async def back_up_now(
-        self, view: RingView, service: Service, say: ProgressCallback, *, test: bool
+        self,
+        view: RingView,
+        service: Service,
+        say: ProgressCallback,
+        *,
+        test: bool,
+        may_expire: bool = True,
     ) -> None:
         self._manual_runs += 1
         try:
             await self._backup.wait()
-            await self._back_up(view, service, say, is_scheduled=False, test=test)
+            await self._back_up(
+                view, service, say, is_scheduled=False, test=test, may_expire=may_expire
+            )
             self._backup.cancel()  # Forget an earlier failure.
         except SteadError as error:
             self._backup.record_error(error)
@@ -371,6 +379,7 @@ class ServiceBackups:
         *,
         is_scheduled: bool,
         test: bool = False,
+        may_expire: bool = True,
     ) -> None:
         checkpoint, is_on_host = await self._begin_checkpoint(view), view.backup_place == HOST_PLACE
         state = self._build_report(view, service).state
@@ -388,6 +397,7 @@ class ServiceBackups:
             has_data=view.known is not None,
             is_scheduled=is_scheduled,
             test=test,
+            may_expire=may_expire,
             saved=state.saved,
             saved_generation=state.generation,
             tested=state.tested,

@@ -59,7 +59,9 @@ async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> 
         cause = f"is not backed up by {host.sys.hostname}, which does not serve or does not lead"
         raise ConflictError(name, cause, next="stead fleet status")
     try:
-        await keeper.find(name).backups.back_up_now(view, service, say, test=request.test)
+        await keeper.find(name).backups.back_up_now(
+            view, service, say, test=request.test, may_expire=request.may_expire
+        )
     finally:
         keeper.step()
     return keeper.build_status(name)

@@ -17,6 +17,7 @@ class BackUpService(Request[DataStatus], tag="data backup", kw_only=True):
     required_role = OperatorRole.OPERATE
     service: str
     test: bool = False
+    may_expire: bool = True  # A restore that has chosen an old backup must not lose it.
 
 
 class ListServiceBackups(Request[Catalog], tag="data backups", kw_only=True):

@@ -149,6 +149,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     has_data: bool
     is_scheduled: bool
     test: bool = False
+    may_expire: bool = True
     saved: float = 0.0
     saved_generation: int = 0
     tested: float = 0.0

@@ -10,6 +10,7 @@ from hart.toml import dumps
 from stead.cli.fleet import backup
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
+from supervisor.base import clock
 from supervisor.fleet.core import host_reports
 from supervisor.fleet.data import keeper
 from supervisor.model.backups.moments import describe_moment
@@ -96,6 +97,27 @@ def test_a_moment_gets_the_files_that_only_the_live_data_has(fleet, location):
 
     assert list_data(host, "a") == {"1", "2"}
     assert (point["files_at"] > point["at"], point["missing_until"]) == (True, 0)
+
+
+@LONG
+def test_a_later_moment_has_its_files_after_a_restore_of_an_earlier_one(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    save(fleet, host, "a", "1")
+    fleet.wait(120)
+    run(host, "fleet", "backup")
+    write_dated(host, "a", "2")
+    fleet.wait(10)
+    right_moment = describe_moment(clock.wall())
+    fleet.wait(10)
+    write_dated(host, "a", "3")
+
+    run(host, "fleet", "restore", "--at=100s", "--yes")
+    run(host, "fleet", "restore", f"--at={right_moment}", "--yes")
+
+    assert list_data(host, "a") == {"1", "2"}
+    tasks = [item.task for saved in fleet.data_worker.backups.values() for item in saved]
+    assert any(not task.may_expire for task in tasks)
 
 
 @LONG

@@ -9,7 +9,7 @@ from stead.hosts import install
 from stead.hosts.protocol import ABILITIES
 from stead.project.agent_protocol.operations import GetInventory, ReadRecord
 from stead.project.hosts import Host, Hosts
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import ConflictError, DeniedError, NotFoundError
 from steadlib.messages import to_plain
 from supervisor.features.expulsion.messages import ExpelMember, MemberExpelled
 from supervisor.features.projects.record import Member, Record
@@ -78,6 +78,15 @@ def test_a_removal_fails_until_a_repetition_has_replaced_the_ring_key(
     remove(project, **options)
     deploy(project.agents[:2], FIRST)
     assert project.expelled == [member_id]
+
+
+def test_a_deployer_who_may_not_replace_the_ring_key_completes_the_deployment(project):
+    with raises_error("change_unconfirmed"):
+        remove(project)
+    project.refusal = DeniedError("ring/keys", "needs an administrator")
+
+    with raises_error("change_unconfirmed"):  # This is raised only at the end.
+        deploy(project.agents[:2], FIRST)
 
 
 def test_a_repetition_does_not_pretend_to_purge_a_host_that_has_left(project):

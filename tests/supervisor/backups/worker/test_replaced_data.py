@@ -106,6 +106,27 @@ def test_deleted_data_is_not_mistaken_for_an_empty_directory(directory):
         stage(SECOND, dry_run=True)
 
 
+def test_emptied_data_does_not_replace_the_live_data(directory):
+    (directory.path / "a").touch()
+    Path(restore_wrong_backup(directory), "a").unlink()
+
+    with pytest.raises(ConflictError):
+        stage(FIRST, dry_run=True)
+
+
+def test_another_major_version_of_redis_is_refused(directory, monkeypatch):
+    package = Mock(ident=Ident.parse("acme/redis/8.0/20270101000000"))
+    monkeypatch.setattr(databases, "find_package", lambda *_: package)
+    (directory.path / "snapshot.rdb").write_bytes(b"REDIS0011\xfa\tredis-ver\x057.2.4")
+    (directory.path / "dump.rdb").symlink_to("snapshot.rdb")
+    restore_wrong_backup(directory)
+
+    with pytest.raises(ConflictError):
+        stage(FIRST, kind="redis", dry_run=True)
+    package.ident = Ident.parse("acme/redis/7.4/20270101000000")
+    assert stage(FIRST, kind="redis", dry_run=True).has_data
+
+
 def test_postgresql_returns_as_the_only_copy(directory):
     (directory.path / "pgdata").mkdir()
     (directory.path / "pgdata/PG_VERSION").write_text("15")
