@@ -227,6 +227,11 @@ class DeclaredServices(DeclaredSpecs):
         enters_group = str(group) in self._read_document().content.former_groups
         return group if enters_group and not states.is_still_in_former_group(group) else None
 
+    def list_removed_services(self) -> frozenset[str]:
+        content = self._read_document().content
+        retained = {name for change in content.changes for name in change.retained_services}
+        return frozenset(retained - content.declaration.services.keys())
+
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members of the former group of a service that is entering this one."""
         content = self._read_document().content

@@ -60,15 +60,24 @@ def choose_new_port(old_exports: Mapping[str, object], exports: Mapping[str, obj
 
 
 def list_remote_clients(
-    census: Census, spec: ServiceSpec, port: int, *, own_id: str, has_domains: bool
+    census: Census,
+    spec: ServiceSpec,
+    port: int,
+    *,
+    own_id: str,
+    has_domains: bool,
+    removed_services: frozenset[str],
 ) -> list[str]:
-    """Name the clients that cannot reach a member's main port over loopback."""
+    """Name the clients that cannot reach a member's main port over loopback.
+
+    A removed service does not count, because it stops only after this update has succeeded.
+    """
     group = str(spec.service_group)
     server_ids = {own_id, *(member.sys.member_id for member in census.members(group))}
     names = {
         str(client.group)
         for client in census.list_clients(group)
-        if client.sys.member_id not in server_ids
+        if client.sys.member_id not in server_ids and client.group.service not in removed_services
     }
     if has_domains:
         names.update(

@@ -58,6 +58,10 @@ class DeclaredSpecs:
         """Return the IDs of the members that take no part in rollouts, as they will be unloaded."""
         return frozenset()
 
+    def list_removed_services(self) -> frozenset[str]:
+        """Return the services that run only until the change that removes them has succeeded."""
+        return frozenset()
+
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members of other groups that a rollout of this group moves into it."""
         return []

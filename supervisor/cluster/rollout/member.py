@@ -265,6 +265,7 @@ class LocalMember:
                 service,
                 self.local_state.policy,
                 is_update_running=self._is_update_running,
+                list_removed_services=self._observed.declared.list_removed_services,
                 has_stepped_down=self._has_stepped_down,
             )
 

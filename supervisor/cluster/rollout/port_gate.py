@@ -54,10 +54,12 @@ class PortGate:
         policy: Policy,
         *,
         is_update_running: Callable[[], bool],
+        list_removed_services: Callable[[], frozenset[str]],
         has_stepped_down: bool,
     ) -> None:
         self._host, self._service, self._policy = host, service, policy
         self._is_update_running = is_update_running
+        self._list_removed_services = list_removed_services
         self._has_stepped_down = has_stepped_down
         self._old_start_id = service.run.process.start_id
         self._old_inodes: frozenset[int] = frozenset()
@@ -140,6 +142,7 @@ class PortGate:
             port,
             own_id=self._host.sys.member_id,
             has_domains=has_domains(cfg),
+            removed_services=self._list_removed_services(),
         )
         return describe_lost_port(old, new, remote_clients)
 

@@ -124,6 +124,18 @@ def test_a_server_with_remote_clients_cannot_retreat_to_loopback(fleet, text):
     assert [server.config["nic"] for server in list_servers(fleet)] == ["0.0.0.0"] * 2
 
 
+def test_a_client_that_the_same_edit_removes_does_not_hold_its_server_back(fleet):
+    """A database's implied address goes with its last client, which is unloaded only at the end."""
+    apply(fleet, BOUND, "--yes")
+    start, end = BOUND.index("[service.web]"), BOUND.index("[service.db]")
+    text = (BOUND[:start] + BOUND[end:]).replace('["web"]', "[]")
+
+    apply(fleet, text + 'nic = "127.0.0.1"', "--yes")
+
+    assert [server.config["nic"] for server in list_servers(fleet)] == ["127.0.0.1"] * 2
+    assert fleet.hosts[2].process("web") is None
+
+
 @pytest.mark.parametrize("overlap", [True])
 @pytest.mark.parametrize("change", ['nic = "127.0.0.1"', 'on = "5433"'])
 def test_the_socket_of_an_old_instance_does_not_vouch_for_the_new_one(fleet, change):
