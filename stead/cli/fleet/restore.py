@@ -155,7 +155,7 @@ def restore(
     is_undo = is_undo_id(backup_id)
     needs_backups = not (sources.is_given or is_undo)
     services = choose_restored_services(
-        state, names, needs_backups=needs_backups, wants_all=wants_all
+        state, names, needs_backups=needs_backups, wants_all=wants_all, has_id=bool(backup_id)
     )
     if len(services) > 1 and (backup_id or from_service) and not is_undo:
         subject = "a backup's ID" if backup_id else "--from-service"
@@ -363,7 +363,7 @@ def choose_restoring_host(
 
 
 def choose_restored_services(
-    state: RingState, names: Sequence[str], *, needs_backups: bool, wants_all: bool
+    state: RingState, names: Sequence[str], *, needs_backups: bool, wants_all: bool, has_id: bool
 ) -> list[str]:
     """Return the named services, or else those that have data, if that is what the user means."""
     with_data = [item.service for item in state.fleet.data if item.has_data]
@@ -375,6 +375,9 @@ def choose_restored_services(
     candidates = services if names else [name for name in services if name in with_data]
     if names or len(candidates) == 1 or (candidates and wants_all):
         return candidates
+    if has_id:
+        advice = f"add --service with the one whose backup it is: {', '.join(services)}"
+        raise UsageError("a backup's ID", "applies to one service", next=advice)
     cause = f"needs one or more of the services: {', '.join(candidates or services)}"
     options = " ".join(f"--service {name}" for name in candidates or services[:1])
     raise UsageError("this command", cause, next=f"add {options}, or only some of them")
