@@ -253,6 +253,8 @@ def backup(
             "requires backups that are stored in a directory on the hosts",
             next="omit --copy-to: the backups are already stored off the hosts",
         )
+    # A database comes before its clients, so that each saved row finds its upload in the backup.
+    services.sort(key=lambda name: not state.fleet.declaration.list_clients(name))
     statuses, errors = [], []
     for name in services:
         try:

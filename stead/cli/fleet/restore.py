@@ -69,7 +69,7 @@ lazy from stead.cli.fleet.rollback import prepare_return
     multiple=True,
     metavar="SERVICE",
     help="A service whose data is replaced; may be repeated [default: the only one that has data, "
-    "or all of them with --from-env, --before-release or --with-release].",
+    "or, without an ID, all of them with --from-env, --before-release or --with-release].",
 )
 @click.option(
     "--host",
@@ -283,15 +283,15 @@ class PartChooser:
         return request, self._ring.send_to(wish.host, replace(request, dry_run=True))
 
     def _needs_backup_first(self, wish: Wish, point: RestorePoint) -> bool:
-        """Return whether a restore to a moment replaces files that no backup may have yet.
+        """Return whether a restore replaces files that no backup may have yet.
 
-        The moment itself may need them, and so does a later one if this one proves to be too early.
-        Without a moment, the new backup would become the chosen one.
+        Its own moment may need them, and so does a later one if this one proves to be too early.
+        Without a moment or an ID, the new backup would become the chosen one.
         """
         status = get_status(self._state, wish.service)
         is_own = self._sources in (SourceOptions(), SourceOptions(service=wish.service))
-        is_moment = wish.at not in (None, LATEST)
-        return is_own and is_moment and bool(point.files_at) and not status.emptied_on
+        is_specific = wish.at not in (None, LATEST) or bool(wish.backup_id)
+        return is_own and is_specific and bool(point.files_at) and not status.emptied_on
 
     def _back_up(self, service: str, restoring_host: str) -> None:
         is_separate = has_separate_data(self._state, service)

@@ -22,7 +22,7 @@ def describe_missing_files(since: float, until: float, *, is_partial: bool) -> s
     period = _describe_period(since, until)
     if is_partial:
         return f"files written {period} may be missing, because the next backup is incomplete"
-    return f"the files written {period} are missing, because no backup has them"
+    return f"the files written {period} are missing, because no later backup continues this one"
 
 
 def _describe_period(since: float, until: float) -> str:

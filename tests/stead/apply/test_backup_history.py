@@ -100,10 +100,11 @@ def test_a_moment_gets_the_files_that_only_the_live_data_has(fleet, location):
 
 
 @LONG
-def test_a_later_moment_has_its_files_after_a_restore_of_an_earlier_one(fleet):
+@pytest.mark.parametrize("has_id", [False, True])
+def test_a_later_moment_has_its_files_after_a_restore_of_an_earlier_one(fleet, has_id):
     host = fleet.hosts[0]
     apply(fleet, render(LOCATION, a=None), "--yes")
-    save(fleet, host, "a", "1")
+    first = save(fleet, host, "a", "1")
     fleet.wait(120)
     run(host, "fleet", "backup")
     write_dated(host, "a", "2")
@@ -112,7 +113,7 @@ def test_a_later_moment_has_its_files_after_a_restore_of_an_earlier_one(fleet):
     fleet.wait(10)
     write_dated(host, "a", "3")
 
-    run(host, "fleet", "restore", "--at=100s", "--yes")
+    run(host, "fleet", "restore", first if has_id else "--at=100s", "--yes")
     run(host, "fleet", "restore", f"--at={right_moment}", "--yes")
 
     assert list_data(host, "a") == {"1", "2"}
@@ -493,3 +494,20 @@ def test_an_apply_fails_for_data_that_cannot_be_backed_up(fleet):
     fleet.wait(60)
 
     apply(fleet, text, "--yes", code=ServiceError.exit_code)
+
+
+@LONG
+def test_a_database_is_saved_before_the_files_of_its_client(fleet):
+    """Otherwise, the rows of the uploads between the two backups would have no files."""
+    host = fleet.hosts[0]
+    file = tomllib.loads(render(LOCATION, app=None, db=None))
+    file["service"]["app"] |= {"ident": "t/web", "binds": ["db:db.default"]}
+    apply(fleet, dumps(file), "--yes")
+
+    statuses = json.loads(run(host, "fleet", "backup", "--json"))["services"]
+
+    saved_at = {
+        service: saved[-1].at for (_, service), saved in fleet.data_worker.backups.items() if saved
+    }
+    assert len(statuses) == 2
+    assert saved_at["db"] < saved_at["app"]
