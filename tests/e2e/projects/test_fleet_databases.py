@@ -3,10 +3,12 @@
 import json
 import os
 import signal
+import tomllib
 
 import psycopg
 import pytest
 
+from hart.toml import dumps
 from steadlib.errors import ServiceError, UsageError
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1800)]
@@ -137,3 +139,11 @@ def test_each_service_reaches_its_own_database_on_the_leader(lab, ann):
     ann.run("database", "shell", *mariadb, stdin="CREATE TABLE carts (id INT)")
     assert "CREATE TABLE `carts`" in ann.run("database", "dump", *mariadb, "-").stdout
     ann.run("status")
+
+    # MariaDB returns to loopback in the edit that removes its only client.
+    file = tomllib.loads(FILE.format(*hosts))
+    del file["service"]["web"], file["config"]["mariadb.default"]
+    file["secret"]["shop"]["keys"].remove("mariadb.default:accounts.shop.password")
+    (ann.folder / "fleet.toml").write_text(dumps(file))
+    ann.commit()
+    ann.run("apply", "--yes")
