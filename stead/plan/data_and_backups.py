@@ -21,6 +21,7 @@ from typing import Final
 from stead.files.backup_and_data_settings import format_location, format_schedule
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.plan.host_backups import plan_lost_backups
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import name_hosts, place_services
 from stead.plan.ring_state import RingState
@@ -149,7 +150,7 @@ def plan_data_risks(
     yield from _plan_missing_backups(fleet, state)
     yield from _plan_unread_backups(fleet)
     yield from _plan_data_left_behind(fleet, new, state)
-    yield from _plan_backups_left_behind(new, state)
+    yield from plan_lost_backups(new, state)
 
 
 def _plan_unread_backups(fleet: CompletedFleet) -> Iterator[PlanLine]:
@@ -189,30 +190,6 @@ def _plan_data_left_behind(
         if removed := state.name_members(set(status.holders) - hosts):
             yield plan_risk(
                 f"unused data of {name}", f"its data on {summarize_names(removed)} stays behind"
-            )
-
-
-def _plan_backups_left_behind(new: Declaration, state: RingState) -> Iterator[PlanLine]:
-    """Yield a risk if other hosts may take over the backups, and the location is a directory."""
-    old, place = state.fleet.declaration, new.backups.place
-    if not place or place != old.backups.place or BackupPlace.parse(place).kind != "folder":
-        return
-    old_hosts, new_hosts = place_services(old, state), place_services(new, state)
-    for status in state.fleet.data:
-        name = status.service
-        if not (status.has_data and status.saved and name in new.backups.services):
-            continue
-        before, after = old_hosts[name], new_hosts[name]
-        # No host is responsible for the backups if that host is lost, or the service is stopped.
-        writers = {status.backup_host} if status.backup_host else (before - after or before)
-        # The host that writes the backups leaves, or a new host could take over that task.
-        if writers and (writers - after or after - before):
-            yield plan_risk(
-                f"new backups of {name}",
-                "the earlier backups stay on "
-                f"{summarize_names(name_hosts(writers, old, state))}, and can be restored only "
-                f"while that host is in the fleet, unless {format_location(place)} is a network "
-                "file system; a host that takes over starts new backups",
             )
 
 

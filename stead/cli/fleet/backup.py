@@ -27,7 +27,6 @@ from stead.cli.fleet.backup_stores import (
     Search,
     StoreFinder,
     choose_reader,
-    find_writers,
     limit_catalog,
     list_names,
 )
@@ -36,6 +35,7 @@ from stead.files.backup_and_data_settings import PLACE_SUFFIX
 from stead.files.destination import read_fleet
 from stead.files.fleet_file import LOCAL_RING
 from stead.plan import placement
+from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, show_rows

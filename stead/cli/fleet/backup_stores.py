@@ -24,6 +24,7 @@ from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.hosts.backup_access import read_bucket_credentials
 from stead.plan import placement
+from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.client import SshClient
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
@@ -87,23 +88,6 @@ def list_names(state: RingState, service: str) -> list[FormerName]:
     """Return the names under which a service's data may have backups, the present one first."""
     data = state.fleet.declaration.data.get(service, DeclaredData())
     return [FormerName(service, since=data.named_at), *data.list_former_names()]
-
-
-def find_writers(state: RingState, service: str, place: str) -> dict[str, str]:
-    """Return the members that may have backups at a place, each with its repository's ID or ""."""
-    writers = {}
-    for host, stores in state.fleet.written_stores.items():
-        if stores is None:
-            writers[host] = ""
-        elif place in stores.get(service, {}):
-            writers[host] = stores[service][place]
-    if place != HOST_PLACE:  # Stead 0.5.0 records no stores, and has no backups on its own disk.
-        hosts = set(placement.place_services(state.fleet.declaration, state).get(service, ()))
-        hosts.update(*(item.holders for item in state.fleet.data if item.service == service))
-        for host in hosts & state.members.keys():
-            if state.members[host].may_run_oldest_version:
-                writers[host] = ""
-    return {host: writers[host] for host in sorted(writers) if host in state.members}
 
 
 def limit_catalog(catalog: Catalog, name: FormerName) -> Catalog:

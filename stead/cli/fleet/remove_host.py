@@ -8,7 +8,7 @@ will happen there.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import redirect_stdout, suppress
 
 import click
@@ -20,7 +20,9 @@ from stead.apply.confirmation import has_terminal
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import find_clone, hash_text
 from stead.apply.packages.releases import BuildOptions
+from stead.apply.ring import Ring
 from stead.cli.fleet.applying import apply_anywhere
+from stead.cli.fleet.backup import choose_host, get_status
 from stead.cli.fleet.connecting import choose_key_copy
 from stead.cli.fleet.routing import fetch_fleet_state
 from stead.cli.fleet.teardown import purge_option
@@ -32,15 +34,20 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
+from stead.plan.host_backups import describe_lost_backups, list_lost_backups
+from stead.plan.placement import place_services
 from stead.targets.ssh import expulsion, teardown
+from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
 from steadlib.cli import declare
-from steadlib.cli.console import show_outcome
+from steadlib.cli.console import say, show_outcome
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError, SteadError, UnavailableError, UsageError, joined
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import FLEET_WAIT_S, HOST_FILE_MAX
+from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
+from supervisor.fleet.data.messages import BackUpService
 from supervisor.fleet.messages import FleetState
 
 
@@ -86,8 +93,11 @@ def remove_host(
         jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = running_jobs.plan(jobs)
         plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
-        confirm_plan([*plan, *teardown.describe(connections, surveys, purge=purge)], yes=yes)
+        plan += teardown.describe(connections, surveys, purge=purge)
         connections.choose_contact(fleet.ssh_hosts)
+        lost = list_lost_backups(connections.read_state(connections.contact), member_ids)
+        plan += filter(None, (describe_lost_backups(item, is_purge=purge) for item in lost))
+        confirm_plan(plan, yes=yes)
         if member_ids:
             expulsion.update_key_copy(connections, choose_key_copy(fleet))
         # The services move away first. Then the file is saved, and the hosts stop and leave the
@@ -96,6 +106,8 @@ def remove_host(
         apply_without_hosts(fleet, text, state, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
+        if purge and surveys:
+            replace_backups(Ring(SshClient(connections)), member_ids, entries)
         connections.acquire_both_mutexes(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
         expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
@@ -158,6 +170,31 @@ def identify_members(
         if key in connections.fleet.hosts and declared.member_id in member_ids:
             raise UsageError(key, "is the same host, and stays in the file", next=f"name {key}")
     return sorted(member_ids & {host.member_id for host in state.hosts})
+
+
+def replace_backups(ring: Ring, leaving_ids: Collection[str], entries: Sequence[str]) -> None:
+    """Back up each service that loses backups on a remaining host, or else refuse the purge."""
+    state = ring.fetch_state()
+    placed = place_services(state.fleet.declaration, state)
+    names = {item.service for item in list_lost_backups(state, leaving_ids) if item.is_listed}
+    for name in sorted(names):
+        status = get_status(state, name)
+        if not (status.place and placed[name].difference(leaving_ids)):
+            continue  # It no longer runs in the fleet, or is no longer backed up.
+        say(f"backing up {name} on a remaining host")
+        try:
+            hosts = status.separate_hosts or [choose_host(state, name)]
+            if not set(hosts).isdisjoint(leaving_ids):
+                raise UnavailableError(f"service {name}", "is still backed up by a leaving host")
+            for host in hosts:
+                ring.send_to(host, BackUpService(service=name))
+        except SteadError as error:
+            raise UnavailableError(
+                summarize_names(entries),
+                f"has left the file, but was not purged, because {name} has no new backup: {error}",
+                next=f"once stead backup --service {name} succeeds, run stead host remove "
+                f"{' '.join(entries)} --purge",
+            ) from error
 
 
 def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: bool) -> None:

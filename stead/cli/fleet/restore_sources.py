@@ -52,6 +52,7 @@ from stead.files.backup_and_data_settings import format_location
 from stead.files.destination import read_fleet
 from stead.files.env_option import Selector
 from stead.files.fleet_file import LOCAL_RING, FleetFile
+from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from steadlib.errors import (
     ConflictError,
@@ -62,6 +63,7 @@ from steadlib.errors import (
     UsageError,
 )
 from steadlib.files import translate_os_errors
+from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import DeclaredData, FormerName
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import is_on_hosts
@@ -246,13 +248,10 @@ class _Sources:
                 reader = choose_host(state, name)
             unreachable = list_unreachable_stores(state, name)
         search = StoreFinder(ring, state, reader).find(names)
+        if status.saved_by in search.unreachable:
+            unreachable = sorted({*unreachable, *state.name_members([status.saved_by])})
         if unreachable:  # The backups that can be read may be the outdated ones of a former host.
-            error = UnavailableError(
-                f"the newest backups of {name}",
-                f"may be on {', '.join(unreachable)}, which cannot be reached",
-                next="start that host, or pass a backup's ID",
-            )
-            search.errors.insert(0, error)
+            search.errors.insert(0, build_unreachable_error(name, unreachable))
         if self._has_current_backup(search.stores, status.generation):
             errors = [error for error in search.errors if not isinstance(error, UsageError)]
             return replace(search, errors=errors)  # Only earlier backups need the operator's key.
@@ -272,7 +271,8 @@ class _Sources:
         wants_newest = not wish.backup_id and wish.at in (None, inf)
         status, names = get_status(state, wish.service), list_names(state, wish.service)
         since = names[0].since  # The host would also consider a namesake's backups before that.
-        if wants_newest and not since:
+        has_rivals = wants_newest and self._has_other_writers(status)
+        if wants_newest and not (since or has_rivals):
             return None
         if has_separate_data(state, wish.service) and not wish.backup_id:
             return None
@@ -284,12 +284,15 @@ class _Sources:
             Store(ring=ring, host=host, source=source, catalog=catalog)
             for host, catalog in catalogs.items()
         ]
-        if self._is_exact(stores[0].catalog) or (wants_newest and stores[0].catalog.backups):
+        has_newest = wants_newest and not has_rivals and bool(stores[0].catalog.backups)
+        if has_newest or self._is_exact(stores[0].catalog):
             return None
         search = StoreFinder(ring, state, wish.host).find(names, own_hosts=catalogs)
         stores += search.stores
         errors = search.errors
-        if self._has_current_backup(stores, status.generation):
+        if has_rivals:
+            errors = self._list_doubts(status, replace(search, stores=stores))
+        elif self._has_current_backup(stores, status.generation):
             errors = []  # A former name or host has only earlier generations.
         if not (errors or since) and all(store.catalog == Catalog() for store in stores):
             return None
@@ -299,6 +302,23 @@ class _Sources:
         if (store.host, store.source) == (wish.host, source) and (fits or is_named or not since):
             return None
         return self._deliver(store, f"service {store.source.service}", is_copy=False)
+
+    def _has_other_writers(self, status: DataStatus) -> bool:
+        """Return whether another host may have newer backups than the restoring host can read."""
+        if not (status.place and is_on_hosts(status.place)):
+            return False
+        writers = find_writers(self._state, status.service, status.place)
+        return bool(writers.keys() - {self._wish.host})
+
+    def _list_doubts(self, status: DataStatus, search: Search) -> list[SteadError]:
+        """Return why the newest backup may not be in the stores that have been read."""
+        last_stores = [store for store in search.stores if store.host == status.saved_by]
+        if self._has_current_backup(last_stores, status.generation):
+            return []
+        if not search.unreachable:
+            return search.errors
+        hosts = self._state.name_members(search.unreachable)
+        return [build_unreachable_error(status.service, hosts), *search.errors]
 
     # --- Another environment
 
@@ -446,6 +466,14 @@ class _Sources:
             allows_differences=wish.allows_differences,
         )
         return self._host.receive_extract(replace(store, source=source), stage)
+
+
+def build_unreachable_error(service: str, hosts: Sequence[str]) -> UnavailableError:
+    return UnavailableError(
+        f"the newest backups of {service}",
+        f"may be on {', '.join(hosts)}, which cannot be reached",
+        next="start that host, or pass a backup's ID",
+    )
 
 
 def omit_other_services(fleet: FleetFile, names: Sequence[str]) -> list[str]:

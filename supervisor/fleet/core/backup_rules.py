@@ -7,6 +7,8 @@
 - A backup is due on the schedule, and as soon as the last one lacks the current generation of the
   data, a secret or the running release. If the location is a directory, a backup is also due when
   another host has made the last one. With separate data, only the host's own restore counts.
+- A host that the service has left still reports its last backup, if only that host may have it.
+  That never stands in for the first backup on the present hosts.
 
 A *generation* is one line of a service's data: a restore or a move begins the next. Each host
 publishes a `BackupReport`, whose state has the backups' `place`, and the times of the last backup
@@ -17,7 +19,7 @@ secrets and the release in that backup.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -82,7 +84,9 @@ def choose_responsible(serving_ids: Collection[str], leader_id: str | None) -> s
 
 def inherit(own: BackupReport, others: Iterable[BackupReport]) -> BackupReport:
     """Continue the history of the host that has made the group's last backup."""
-    same_place = (other for other in others if other.state.place == own.state.place)
+    same_place = [other for other in others if other.state.place == own.state.place]
+    if not own.state.saved:
+        same_place = [other for other in same_place if not other.has_left]
     last = max(same_place, key=lambda other: other.state.saved, default=own)
     if last.state.saved <= own.state.saved:
         return own
@@ -98,15 +102,44 @@ def inherit(own: BackupReport, others: Iterable[BackupReport]) -> BackupReport:
     return replace(own, state=state, settings_digest=digest)
 
 
+def build_former_report(state: BackupState, place: str) -> BackupReport | None:
+    """Return the report of a host that does not have the service, or None if none is needed."""
+    if not (state.saved and state.place == place and state.is_on_data_host):
+        return None
+    last = BackupState(
+        place=place,
+        saved=state.saved,
+        generation=state.generation,
+        tested=state.tested,
+        dumped=state.dumped,
+    )
+    return BackupReport(state=last, has_left=True)
+
+
+def find_last_writer(reports: Mapping[str, BackupReport]) -> str:
+    """Return the member that has made the newest backup, and not one that has inherited it."""
+    ranks = {
+        member_id: (report.state.generation, report.state.saved, not report.is_responsible)
+        for member_id, report in reports.items()
+        if report.state.saved
+    }
+    return max(ranks, key=ranks.__getitem__, default="")
+
+
+def is_behind(report: BackupReport, generation: int, settings_digest: str) -> bool:
+    """Return whether the last backup has other data or settings, or may be on another host."""
+    return (report.state.generation, report.settings_digest) != (generation, settings_digest)
+
+
 def find_due_time(
     report: BackupReport, schedule: Schedule, generation: int, settings_digest: str, now_s: float
 ) -> float:
     """Return the Unix time of the next backup."""
     state = report.state
-    is_behind = (state.generation, report.settings_digest) != (generation, settings_digest)
     # A restart of the service may have made the last run fail, or have interrupted its test.
     is_unfinished = bool(state.problem) or not (state.saved and state.tested)
-    if is_behind or is_unfinished or is_in_future(state.saved, now_s):
+    is_outdated = is_behind(report, generation, settings_digest)
+    if is_outdated or is_unfinished or is_in_future(state.saved, now_s):
         return now_s
     return due_after(schedule, state.saved)
 

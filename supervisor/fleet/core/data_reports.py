@@ -195,6 +195,7 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: BackupState
     is_responsible: bool = False
     responsible_since: int = 0  # A Unix time.
+    has_left: bool = False  # Whether the service has left the host, which keeps these backups.
     is_separate: bool = False  # Whether these backups have only this host's own data.
     settings_digest: str = ""  # This identifies the secrets and the release in the last backup.
     log_problem: str = ""
@@ -373,6 +374,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
         separate_hosts: The IDs of the reachable members that each back up their own data.
         failing_hosts: Those of them whose backups have a problem.
         place: Where the backups are stored, or "" if there are none.
+        saved_by: The ID of the member that has made the newest backup, or "".
         emptied_on: The names of the hosts on which it runs, although all of its files are gone.
         problem: Why the data or its backups cannot be relied on, or "".
     """
@@ -387,6 +389,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     failing_hosts: list[str] = []
     place: str = ""
     saved: float = 0.0
+    saved_by: str = ""
     tested: float = 0.0
     emptied_on: list[str] = []
     problem: str = ""

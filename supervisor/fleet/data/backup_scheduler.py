@@ -88,7 +88,7 @@ ARCHIVER_RETRY_S: Final = (2.0, 60.0)
 # A release or a secret is saved once it has lasted this long, so a rollout causes one backup.
 SETTLE_S: Final = 5.0
 # A backup on the host has no release and no secrets, so it can wait until a rollout is over.
-# The first one cannot, because `stead apply` waits for it.
+# The first one after a move, a takeover or a restore cannot, because the host has no other.
 HOST_SETTLE_S: Final = 60.0
 SAVED_DOCUMENTS: Final = ("certificates", "certificate/")
 ANY_ADDRESSES: Final = ("*", "0.0.0.0", "::")  # noqa: S104
@@ -170,7 +170,8 @@ class ServiceBackups:
             self.stop()
             if self._may_have_access and not (self._backup.is_running or self._archiver.is_running):
                 self._delete_access()
-            self.report, self._responsible_since = None, 0.0
+            self.report = backup_rules.build_former_report(self._read_state(), view.backup_place)
+            self._responsible_since = 0.0
             return inf
         self._may_have_access = True
         may_have_data = view.settings.is_separate or view.known is not None
@@ -290,15 +291,20 @@ class ServiceBackups:
         due_s = backup_rules.find_due_time(self.report, schedule, generation, wanted_digest, now_s)
         if self._backup.problem:
             due_s = now_s
-        settle_s = HOST_SETTLE_S if is_on_host and self.report.state.saved else SETTLE_S
+        is_behind = backup_rules.is_behind(self.report, generation, wanted_digest)
+        can_wait = is_on_host and bool(self.report.state.saved) and not is_behind
+        settle_s = HOST_SETTLE_S if can_wait else SETTLE_S
         return max(clock.now() + (due_s - now_s), self._digest_since + settle_s)
 
-    def _build_report(self, view: RingView, service: Service) -> BackupReport:
-        place, state = view.backup_place, BackupState()
+    def _read_state(self) -> BackupState:
         with suppress(OSError, ValueError, InputError):
-            state = BackupState.from_wire(json.loads((self._directory / STATE_FILE).read_bytes()))
+            return BackupState.from_wire(json.loads((self._directory / STATE_FILE).read_bytes()))
+        return BackupState()
+
+    def _build_report(self, view: RingView, service: Service) -> BackupReport:
+        place, state = view.backup_place, self._read_state()
         if state.place != place:
-            since_s = self.report.state.since if self.report else round(clock.wall())
+            since_s = (self.report.state.since if self.report else 0) or round(clock.wall())
             state = state.for_new_place(place, since_s)
         if not (self._backup.is_running or self._manual_runs):
             state = replace(state, running_since=0.0)  # The worker may have been killed.

@@ -294,6 +294,10 @@ class DataKeeper(HostPart, DataGuard):
             for member_id, report in reports.items()
             if report.backup is not None and report.backup.state.place == view.backup_place
         }
+        saved_by = backup_rules.find_last_writer(states)
+        present = {key: report for key, report in states.items() if not report.has_left}
+        if not any(report.state.saved for report in present.values()):
+            states = present  # Their first backup is pending.
         active = [key for key in states if states[key].is_responsible and view.is_reachable(key)]
         separate_hosts = sorted(key for key in active if states[key].is_separate)
         schedule = backup_rules.choose_schedule(backups, name)
@@ -330,6 +334,7 @@ class DataKeeper(HostPart, DataGuard):
             failing_hosts=[key for key in separate_hosts if problems[key]],
             place=view.backup_place,
             saved=last.state.saved if last else 0.0,
+            saved_by=saved_by,
             tested=last.state.tested if last else 0.0,
             emptied_on=emptied_on,
             problem=problem,

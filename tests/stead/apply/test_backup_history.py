@@ -1,6 +1,7 @@
 """Backups follow a service's data to another name or host, and outlast the service."""
 
 import json
+import re
 import tomllib
 from unittest.mock import Mock
 
@@ -493,3 +494,76 @@ def test_an_apply_fails_for_data_that_cannot_be_backed_up(fleet):
     fleet.wait(60)
 
     apply(fleet, text, "--yes", code=ServiceError.exit_code)
+
+
+def move_there_and_back(fleet, environ, monkeypatch):
+    """Leave the newest backup on the second host, because the first one cannot make another."""
+    ids = move(fleet, environ)
+    failure = UnavailableError("the disk", "is full")
+    monkeypatch.setattr(fleet.data_worker, "_back_up", Mock(side_effect=failure))
+    fleet.hosts[0].stead("apply", "-", "--yes", stdin=render("", a=None))
+    fleet.wait(30)
+    (get_data_dir(fleet.hosts[0], "a") / "3").touch()
+    return ids
+
+
+@LONG
+def test_the_newest_backup_is_that_of_any_host(fleet, environ, monkeypatch):
+    host, other = fleet.hosts  # With a token, only the host itself exports its backup.
+    move_there_and_back(fleet, environ, monkeypatch)
+    newest = fleet.data_worker.backups["h2", "a"][-1]
+
+    assert (restore(other, "a"), list_data(host, "a")) == (0, {"1", "2"})
+    assert host.internals.parts[keeper.DataKeeper].build_status("a").saved == newest.at
+
+
+@LONG
+def test_the_newest_backup_is_refused_while_its_host_is_unreachable(fleet, environ, monkeypatch):
+    host, other = fleet.hosts
+    first, _ = move_there_and_back(fleet, environ, monkeypatch)
+    other.power_off()
+    fleet.wait(120)
+
+    assert restore(host, "a") == UnavailableError.exit_code
+    assert (restore(host, "a", first), list_data(host, "a")) == (0, {"1"})
+
+
+@LONG
+def test_the_newest_backup_needs_no_host_with_older_ones(fleet, environ):
+    old, new = fleet.hosts
+    move(fleet, environ)
+    (get_data_dir(new, "a") / "3").touch()
+    old.power_off()
+    fleet.wait(120)
+
+    assert (restore(new, "a"), list_data(new, "a")) == (0, {"1", "2"})
+
+
+@LONG
+def test_a_host_to_which_a_service_returns_backs_it_up_at_once(fleet, environ):
+    move(fleet, environ)
+    apply(fleet, render("", a=None), "--yes")
+    fleet.wait(15)
+
+    assert fleet.data_worker.backups["h1", "a"][-1].names == {"1", "2"}
+
+
+def list_lost_backups(fleet, text):
+    """Return the services whose backups the plan for a file gives up."""
+    result = fleet.hosts[0].stead("apply", "-", "--dry-run", stdin=text)
+    return re.findall(r"accept lost backups of (\w+)", result.stdout)
+
+
+@LONG
+@pytest.mark.parametrize(("location", "lost"), [("", ["a"]), ("/backups", ["a"]), (LOCATION, [])])
+def test_only_a_plan_that_removes_a_host_gives_up_its_backups(fleet, location, lost):
+    apply(fleet, render(location, a=None), "--yes")
+    save(fleet, fleet.hosts[0], "a", "1")
+    without_host = render(location, "h2", a=None)
+    document = tomllib.loads(without_host)
+    document["hosts"]["h1"] = []
+
+    assert list_lost_backups(fleet, without_host) == lost
+    assert list_lost_backups(fleet, dumps(document)) == []
+    apply(fleet, dumps(document), "--yes")
+    assert list_lost_backups(fleet, without_host) == lost

@@ -426,22 +426,23 @@ def test_a_corrected_location_is_searched_again(fleet, worker):
 
 @pytest.mark.parametrize(("location", "count"), [("/var/backups/mine", 1), (LOCATION, 0)])
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_the_plan_says_that_backups_in_a_directory_stay_behind(
+def test_the_plan_says_that_backups_in_a_directory_leave_with_their_host(
     fleet, worker, location, count, is_lost
 ):
     def list_risks(hosts):
         result = apply(fleet, render(hosts, {"backup-to": location}), "--dry-run", code=12)
-        return [line for line in result.stdout.splitlines() if "accept new backups of db" in line]
+        return [line for line in result.stdout.splitlines() if "accept lost backups of db" in line]
 
     apply(fleet, render({"h1": ["web"], "h2": ["db"]}, {"backup-to": location}), "--yes")
     write(fleet, fleet.hosts[1], "1")
     fleet.wait(5)
     assert not list_risks({"h1": ["web"], "h2": ["db", "web"]})
+    assert not list_risks({"h1": ["web", "db"], "h2": []})
     if is_lost:
         fleet.lose_host(fleet.hosts[1])
         fleet.wait(60)
 
-    risks = list_risks({"h1": ["web", "db"]} | ({} if is_lost else {"h2": []}))
+    risks = list_risks({"h1": ["web", "db"]})
 
     assert ["h2" in line for line in risks] == [True] * count
 
