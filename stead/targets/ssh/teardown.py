@@ -88,7 +88,9 @@ def describe(connections: Connections, surveys: dict[str, HostSurvey], *, purge:
         services = summarize_names(survey.system.services) or "the supervisor"
         host = connections.introduce(entry)
         if purge:
-            lines.append(f"{host}: stop {services}; delete Stead and all data, backups, logs and secrets")
+            lines.append(
+                f"{host}: stop {services}; delete Stead and all data, backups, logs and secrets"
+            )
         else:
             lines.append(f"{host}: stop {services}; keep all data")
         if purge and survey.has_own_depot:

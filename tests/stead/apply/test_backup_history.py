@@ -8,7 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from hart.toml import dumps
-from stead.cli.fleet import backup
+from stead.apply.ring import Ring
+from stead.cli.fleet import backup, remove_host
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, UnavailableError, UsageError
 from supervisor.api.commands.handlers import HANDLERS
 from supervisor.base import clock
@@ -567,3 +568,32 @@ def test_only_a_plan_that_removes_a_host_gives_up_its_backups(fleet, location, l
     assert list_lost_backups(fleet, dumps(document)) == []
     apply(fleet, dumps(document), "--yes")
     assert list_lost_backups(fleet, without_host) == lost
+
+
+class DirectClient:
+    """Reaches each simulated host by its member ID, as SSH does."""
+
+    def __init__(self, fleet, host=""):
+        self._fleet, self.host = fleet, host
+
+    def on(self, host):
+        return DirectClient(self._fleet, host)
+
+    def call(self, request, *_):
+        hosts = {host.internals.sys.member_id: host for host in self._fleet.hosts}
+        return hosts.get(self.host, self._fleet.hosts[0]).send_command(**request)
+
+
+@LONG
+def test_a_purge_needs_a_new_backup_on_a_remaining_host(fleet, environ):
+    old, new = fleet.hosts
+    move(fleet, environ)
+    (get_data_dir(new, "a") / "3").touch()
+    arguments = Ring(DirectClient(fleet)), [old.internals.sys.member_id], ["root@h1"]
+
+    remove_host.replace_backups(*arguments)
+    assert fleet.data_worker.backups["h2", "a"][-1].names == {"1", "2", "3"}
+
+    fleet.data_worker.problem = "is full"
+    with pytest.raises(UnavailableError):
+        remove_host.replace_backups(*arguments)
