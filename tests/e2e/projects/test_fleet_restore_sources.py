@@ -42,3 +42,19 @@ def test_a_deleted_file_is_restored_from_productions_bucket_to_staging(lab, ann)
     copy = ann.home / "copy"
     ann.run("backup", "--env=staging", f"--copy-to={copy}")
     assert ann.json("backup", "--env=staging", "--list", f"--from={copy}")
+
+
+def test_a_purged_host_leaves_a_backup_on_its_successor(lab, ann):
+    old, new = lab.boot(2)
+    create_repository(ann, old)
+    ann.run("apply", "--yes")
+    lab.run(old, f"echo paid >{INVOICE}")
+    ann.run("backup")
+    ann.commit("fleet.toml", format_hosts(old), format_hosts(new))
+
+    removal = ann.run("host", "remove", old, "--purge", "--yes")
+
+    assert "--copy-to" in removal.stdout + removal.stderr
+    lab.run(new, f"echo damaged >{INVOICE}")
+    ann.run("restore", "--yes")
+    assert lab.run(new, f"cat {INVOICE}").stdout == "paid\n"
