@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from stead.files.backup_and_data_settings import format_location
 from stead.plan.lines import PlanLine, plan_risk
-from stead.plan.placement import list_pinned, place_services
+from stead.plan.placement import list_unlisted_ids, place_services
 from stead.plan.ring_state import RingState
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
@@ -125,13 +125,7 @@ def _list_sole_writers(
 
 def plan_lost_backups(new: Declaration, state: RingState) -> Iterator[PlanLine]:
     """Yield a risk for each service that has backups on a host that leaves the fleet."""
-    unlisted_ids = list_pinned(state.fleet.declaration) - list_pinned(new)
-    leaving_ids = {
-        host.member_id
-        for host in state.members.values()
-        if host.member_id in unlisted_ids and not host.claimed_roles
-    }
-    for item in list_lost_backups(state, leaving_ids):
+    for item in list_lost_backups(state, list_unlisted_ids(new, state)):
         if item.is_listed:
             risk = plan_risk(f"lost backups of {item.service}", item.describe(), item.advice)
             yield replace(risk, shown_reason=None)  # The advice is useless after the confirmation.

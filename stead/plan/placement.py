@@ -131,3 +131,13 @@ def name_hosts(hosts: set[str], declaration: Declaration, state: RingState) -> t
     """Return names to show. A host that has not joined yet has only its key."""
     unidentified = hosts & declaration.hosts.keys() - state.members.keys()
     return (*state.name_members(hosts - unidentified), *sorted(unidentified))
+
+
+def list_unlisted_ids(new: Declaration, state: RingState) -> set[str]:
+    """Return the members whose lines an edit deletes, and which claim no role of their own."""
+    unlisted_ids = list_pinned(state.fleet.declaration) - list_pinned(new)
+    return {
+        host.member_id
+        for host in state.members.values()
+        if host.member_id in unlisted_ids and not host.claimed_roles
+    }

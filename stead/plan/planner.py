@@ -46,6 +46,7 @@ from stead.plan.secrets.inputs import Inputs
 from stead.plan.secrets.password_overlap import plan_overlaps
 from stead.plan.secrets.plan import SecretPlan, plan_secrets
 from stead.plan.starts_and_stops import plan_inherited_stops, plan_services
+from stead.plan.stranded_data import refuse_stranded_data
 from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
@@ -105,6 +106,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
     configs = {name: verdict.config for name, verdict in verdicts.items()}
     refuse_leaving_leaders(new, state, configs)
+    refuse_stranded_data(new, state)
     overlaps = plan_overlaps(inputs.secrets, configs)
     groups = add_rounds(plan_groups(fleet, new, state, verdicts, retry=inputs.retry), overlaps)
     groups = update_at_once(groups, inputs.overlapping_groups)

@@ -103,7 +103,7 @@ def record_run(data: DataSet, *, is_first: bool) -> Iterator[None]:
 def run_steps(subject: Subject, *, test: bool, is_scheduled: bool, may_expire: bool = True) -> None:
     """Create a backup, check it, and remove expired backups, recording each result in the state.
 
-    Without `may_expire`, only create it, and leave the rest to the next run.
+    Without `may_expire`, leave the expired backups to the next run.
     """
     data, state = subject.data, subject.data.read_state()
     backup_repository, report = data.open_repository(), Report()
@@ -136,9 +136,16 @@ def run_steps(subject: Subject, *, test: bool, is_scheduled: bool, may_expire: b
     )
     refuse_outdated_host(subject, snapshots)
     is_due = is_maintenance_due(choose_expired(snapshots, now_s), state.checked, now_s)
-    if may_expire and (test or is_due or not is_scheduled):
+    if test or is_due or not is_scheduled:
         may_test = may_test and NEEDS_LOG_TAG not in tags
-        check_and_expire(subject, backup_repository, snapshots, test=test, may_test=may_test)
+        check_and_expire(
+            subject,
+            backup_repository,
+            snapshots,
+            test=test,
+            may_test=may_test,
+            may_expire=may_expire,
+        )
     if data.read_state().has_failed_test:
         cause = "the backup was saved, but the last restore test failed"
         raise ServiceError(data.name, cause, next=subject.test_command)
@@ -155,6 +162,7 @@ def check_and_expire(
     *,
     test: bool,
     may_test: bool,
+    may_expire: bool,
 ) -> None:
     """Check the repository, test the new backup if necessary, and remove expired backups.
 
@@ -177,7 +185,7 @@ def check_and_expire(
     # Expiry needs a passed check or a passed test. Without either, the old backups may be the only
     # ones that still restore.
     failures_that_block_expiry = 2 if may_test else 1
-    if len(errors) < failures_that_block_expiry:
+    if may_expire and len(errors) < failures_that_block_expiry:
         try:
             remove_expired(data, backup_repository, snapshots)
         except SteadError as error:

@@ -61,6 +61,7 @@ from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import Catalog
+from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.spec.spec import validate_service_name
 
 COLUMNS: Final = ("service", "id", "at", "host", "generation", "complete", "test_passed")
@@ -254,7 +255,9 @@ def backup(
             next="omit --copy-to: the backups are already stored off the hosts",
         )
     # A database comes before its clients, so that each saved row finds its upload in the backup.
-    services.sort(key=lambda name: not state.fleet.declaration.list_clients(name))
+    specs = {name: item.parse() for name, item in state.fleet.declaration.services.items()}
+    stop_numbers = {name: index for index, batch in enumerate(stop_order(specs)) for name in batch}
+    services.sort(key=lambda name: -stop_numbers.get(name, 0))
     statuses, errors = [], []
     for name in services:
         try:

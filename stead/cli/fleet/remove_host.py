@@ -181,6 +181,9 @@ def replace_backups(ring: Ring, leaving_ids: Collection[str], entries: Sequence[
         status = get_status(state, name)
         if not (status.place and placed[name].difference(leaving_ids)):
             continue  # It no longer runs in the fleet, or is no longer backed up.
+        is_stopped = not state.fleet.declaration.services[name].parse().should_run
+        if is_stopped and status.saved_by and status.saved_by not in leaving_ids:
+            continue  # It cannot be backed up, and its newest backup stays.
         say(f"backing up {name} on a remaining host")
         try:
             hosts = status.separate_hosts or [choose_host(state, name)]
@@ -192,7 +195,8 @@ def replace_backups(ring: Ring, leaving_ids: Collection[str], entries: Sequence[
             raise UnavailableError(
                 summarize_names(entries),
                 f"has left the file, but was not purged, because {name} has no new backup: {error}",
-                next=f"once stead backup --service {name} succeeds, run stead host remove "
+                next=f"once {name} runs on a remaining host, and stead backup --service {name} "
+                "succeeds, run stead host remove "
                 f"{' '.join(entries)} --purge",
             ) from error
 

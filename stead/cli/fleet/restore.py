@@ -179,8 +179,10 @@ def restore(
         if with_release:
             restored_at = max(part.point.at for part in parts) if moment is None else moment
             revision = restore_plan.find_revision_at(state.fleet.history, restored_at)
+            chooser.back_up_replaced_files()
             return restore_with_revision(state, plan, revision, root, yes=yes, as_json=as_json)
         confirm_plan([f"{line}: {line.reason}" for line in plan.lines], yes=yes)
+        chooser.back_up_replaced_files()
         points = run_restore(ring, plan)
     if as_json:
         rows = [{"service": name, **to_plain(point)} for name, point in points.items()]
@@ -227,6 +229,7 @@ class PartChooser:
     ) -> None:
         self._ring, self._state, self._sources = ring, state, sources
         self._cleanup = cleanup
+        self._unsaved: list[Wish] = []
 
     def choose(self, request: RestoreService, hostname: str | None) -> RestorePart:
         if is_undo_id(request.backup_id):
@@ -243,11 +246,19 @@ class PartChooser:
         )
         request, point = self._preview(request, wish)
         if self._needs_backup_first(wish, point):
-            self._back_up(name, host)
-            request, point = self._preview(request, wish)
+            if point.missing_until and not point.later_backup_id:  # The plan depends on it.
+                self._back_up(name, host)
+                request, point = self._preview(request, wish)
+            else:
+                self._unsaved.append(wish)
         if wish.at is None:  # A newer backup may be made while the operator is reading.
             request = replace(request, backup_id=point.backup_id)
         return self._build_part(host, request, point)
+
+    def back_up_replaced_files(self) -> None:
+        """Make the other backups. They come late, because each becomes its service's newest."""
+        for wish in self._unsaved:
+            self._back_up(wish.service, wish.host)
 
     def _find_replaced_data(self, request: RestoreService, hostname: str | None) -> RestorePart:
         """Return the part on the host that keeps the data, which may no longer be the leader."""

@@ -615,3 +615,45 @@ def test_a_purge_needs_a_new_backup_on_a_remaining_host(fleet, environ):
     fleet.data_worker.problem = "is full"
     with pytest.raises(UnavailableError):
         remove_host.replace_backups(*arguments)
+
+
+def stop(text):
+    file = tomllib.loads(text)
+    file["service"]["a"]["desired_state"] = "down"
+    return dumps(file)
+
+
+@LONG
+def test_the_only_host_with_the_data_of_a_stopped_service_is_not_removed(fleet):
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    save(fleet, fleet.hosts[0], "a", "1")
+    apply(fleet, stop(render(LOCATION, a=None)), "--yes")
+    moved = render(LOCATION, "h2", a=None)
+
+    apply(fleet, stop(moved), "--yes", code=ConflictError.exit_code)
+
+    apply(fleet, moved, "--yes")
+    assert list_data(fleet.hosts[1], "a") == {"1"}
+
+
+@LONG
+def test_a_stopped_service_with_a_newer_backup_elsewhere_allows_a_purge(fleet, environ):
+    old, _ = fleet.hosts
+    move(fleet, environ)
+    apply(fleet, stop(render("", "h2", a=None)), "--yes")
+    fleet.wait(30)
+
+    remove_host.replace_backups(Ring(DirectClient(fleet)), [old.internals.sys.member_id], ["h1"])
+
+    assert fleet.data_worker.backups["h2", "a"][-1].names == {"1", "2"}
+
+
+@LONG
+def test_a_declined_restore_makes_no_backup_of_the_damage(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, render(LOCATION, a=None), "--yes")
+    first = save(fleet, host, "a", "1")
+
+    assert host.stead("fleet", "restore", first).returncode
+
+    assert list_ids(host, "a")[-1] == first

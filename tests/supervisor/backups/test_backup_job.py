@@ -46,11 +46,11 @@ def test_a_backup_before_a_restore_removes_no_other(monkeypatch, may_expire):
     subject = Mock(tags=[], archives_log=False)
     subject.data.read_state.return_value = BackupState()
     subject.data.open_repository().list_snapshots.return_value = [Mock()]
-    for name in ("save_backup", "refuse_outdated_host", "check_and_expire"):
+    for name in ("save_backup", "refuse_outdated_host", "test_restore", "remove_expired"):
         monkeypatch.setattr(backup_job, name, Mock())
     monkeypatch.setattr(backup_job, "choose_expired", lambda snapshots, _: snapshots)
 
     backup_job.run_steps(subject, test=False, is_scheduled=False, may_expire=may_expire)
 
-    assert backup_job.save_backup.called
-    assert backup_job.check_and_expire.called == may_expire
+    assert subject.data.open_repository().check.called
+    assert backup_job.remove_expired.called == may_expire
