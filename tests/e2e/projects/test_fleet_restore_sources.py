@@ -47,10 +47,11 @@ def test_a_deleted_file_is_restored_from_productions_bucket_to_staging(lab, ann)
 def test_a_purged_host_leaves_a_backup_on_its_successor(lab, ann):
     old, new = lab.boot(2)
     create_repository(ann, old)
+    ann.commit("fleet.toml", "[hosts]\n", f'[hosts]\n"{new}" = []\n')
     ann.run("apply", "--yes")
     lab.run(old, f"echo paid >{INVOICE}")
     ann.run("backup")
-    ann.commit("fleet.toml", format_hosts(old), format_hosts(new))
+    ann.commit("fleet.toml", f'"{new}" = []\n', format_hosts(new))
 
     removal = ann.run("host", "remove", old, "--purge", "--yes")
 
