@@ -58,6 +58,8 @@ pkg_svc_run="sleep 100000"
 do_build() { :; }
 do_install() { find "$SRC_PATH" -printf '%f ' > "$pkg_prefix/listing"; }
 """
+# Debian's restic is too old, so Stead would download one. These services have no data to back up.
+RESTIC = '#!/bin/sh\n[ "$1" = version ] && echo restic 0.17.0\n'
 
 
 class LocalFleet:
@@ -66,7 +68,10 @@ class LocalFleet:
     def __init__(self, base):
         self.base, self.home, self.directory = base, base / "home", base / "shop"
         self.home.mkdir()
-        self.environ = {"PATH": os.environ["PATH"], "HOME": str(self.home)}
+        (programs := base / "programs").mkdir()
+        (programs / "restic").write_text(RESTIC)
+        (programs / "restic").chmod(0o755)
+        self.environ = {"PATH": f"{programs}:{os.environ['PATH']}", "HOME": str(self.home)}
         (self.directory / "api").mkdir(parents=True)
         (self.directory / "fleet.toml").write_text(FLEET)
         self.git("init")
