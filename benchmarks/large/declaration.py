@@ -25,7 +25,7 @@ from benchmarks.quick import parse_arguments
 from benchmarks.report.figure import RATIO, record
 from benchmarks.ring_sim import create_settled_ring
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
-from supervisor.fleet.core.document import NO_DOCUMENT, encode_document, pack, revise
+from supervisor.fleet.core.document import Document, encode_document, pack, revise
 from supervisor.fleet.core.host_reports import REPORT_FACT, Report
 from supervisor.fleet.core.service_statuses import CONVERGED
 from supervisor.gossip.messages import Effect, RecordAccepted, SendDatagram, WriteFrame
@@ -50,7 +50,7 @@ def declare(names: list[str], hosts: list[Host]) -> Declaration:
 
 
 def encode_declaration(names: list[str], hosts: list[Host]) -> bytes:
-    content = revise(NO_DOCUMENT, declare(names, hosts), 1)
+    content = revise(Document(), declare(names, hosts), 1)
     return encode_document(content, by="ann", at=0.0, summary="")
 
 

@@ -24,7 +24,7 @@ from stead.apply.project_backups import end_project_backups
 from stead.apply.restoring import run_restore
 from stead.apply.secret_requests import SecretRunner
 from stead.apply.service_adoption import take_over
-from stead.apply.site_rules import change_rules
+from stead.apply.site_rules import change_proxy_settings, change_rules
 from stead.apply.target import Target
 from stead.plan import plan_steps
 from stead.plan.fleet_plan import FleetPlan
@@ -36,6 +36,7 @@ from steadlib.listing import summarize_names
 from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.apply_outcome import judge
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
 from supervisor.model.messages.file import UploadFile
 from supervisor.model.messages.host_file import RestoreDocument
@@ -67,6 +68,8 @@ class Executor:
         elif isinstance(step, plan_steps.RestoreGroupFiles):
             with self._log.running(*step.lines):
                 self._restore_files(step)
+        elif isinstance(step, plan_steps.ChangeProxySettings):
+            change_proxy_settings(self._ring, step.table)
         elif isinstance(step, LoginStep):
             assert self._target.logins is not None
             self._target.logins.run(step)
@@ -181,7 +184,7 @@ class Executor:
             case plan_steps.AwaitHosts():
                 self._ring.send(AwaitFleet(revision=self.revision, wait_s=step.wait_s))
             case plan_steps.RefuseRolledBackGroups():
-                subject = f"revision {self.revision} of the fleet"
+                subject = describe_revision(self._ring.owner, self.revision)
                 if error := judge(subject, list(step.findings), lasted_s=0).build_error(0):
                     raise error
             case plan_steps.ReportFailedHosts():

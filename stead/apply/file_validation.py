@@ -26,6 +26,7 @@ from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import complete_file
 from stead.plan.loopback_listeners import find_unreachable_listeners
+from stead.plan.other_owners import find_taken_claims
 from stead.plan.ring_state import RingState
 from stead.plan.start_order import find_distant_dependencies
 from stead.plan.unknown_names import find_unmatched_names
@@ -48,6 +49,7 @@ def find_mistakes(
     is_rollback: bool,
 ) -> Iterator[SteadError]:
     """Yield the errors of a completed file. `verdicts` lacks the groups of unknown packages."""
+    yield from find_taken_claims(declaration, state, verdicts)
     yield from ring_checks.find_host_conflicts(fleet, declaration, state, verdicts)
     if not is_rollback:  # Its file comes from Git, and cannot be corrected.
         yield from find_unmatched_names(fleet, state, verdicts)

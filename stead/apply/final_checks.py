@@ -21,6 +21,7 @@ from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.core.status_types import Problem
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.health.core.observations import ProblemKind
@@ -38,7 +39,9 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
     # A host with Stead 0.5.0 gives no verdict and does not wait, so its failures may be temporary.
     # If it has none, the remaining steps run before `check_visits` reports the missing verdict.
     if lacks_verdict(status) and _list_unmet(status):
-        raise _build_error([NO_VERDICT, *_list_unmet(status)], revision)
+        raise _build_error(
+            [NO_VERDICT, *_list_unmet(status)], describe_revision(ring.owner, revision)
+        )
     if certificate_error and any(map(is_failure, status.problems)):
         # The certificate may have been issued just now, and be on its way to the proxies.
         status = ring.send(CheckFleetStatus(wait_s=wait_s))
@@ -49,14 +52,14 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
     if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
     if unmet:
-        raise _build_error(unmet, revision)
+        raise _build_error(unmet, describe_revision(ring.owner, revision))
     return status
 
 
 def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
     """Raise an error, as `check_requirements` does, unless this machine reaches the fleet."""
     if unmet := _list_unmet(add_visits(status, has_logins=ring.client.has_logins)):
-        raise _build_error(unmet, revision)
+        raise _build_error(unmet, describe_revision(ring.owner, revision))
 
 
 def await_operators(ring: Ring) -> None:
@@ -96,12 +99,12 @@ def _await_certificates(ring: Ring, fleet: FleetFile) -> UnavailableError | None
     return errors[0] if errors else None
 
 
-def _build_error(problems: Sequence[Problem], revision: int) -> ServiceError | UnavailableError:
+def _build_error(problems: Sequence[Problem], subject: str) -> ServiceError | UnavailableError:
     first = problems[0]
     error_type = ServiceError if is_failure(first) else UnavailableError
     lines = "; ".join(problem.text for problem in problems[:PROBLEMS_MAX])
     return error_type(
-        f"revision {revision} of the fleet",
+        subject,
         f"is deployed, but has not passed its checks: {lines}",
         next=first.next_step,
         hosts=sorted({host for problem in problems for host in problem.hosts}),

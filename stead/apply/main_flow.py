@@ -38,6 +38,7 @@ from steadlib.errors import (
     joined,
     with_next,
 )
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.messages import GetFleet
 from supervisor.model.host_file.host_plan import DesiredHost
 lazy from stead.apply.image_volumes import add_missing_volumes
@@ -47,7 +48,9 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
     """Apply a file through a supervisor that already runs, and return the exit code."""
     with ExitStack() as cleanup:
         machines = BuildMachines(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
-        target = Target(ring=Ring.choose(options.root), setup=HostSetup(), machines=machines)
+        target = Target(
+            ring=Ring.choose(options.root, fleet.owner), setup=HostSetup(), machines=machines
+        )
         return apply_to_target(target, fleet, options)
 
 
@@ -127,7 +130,7 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
 def refuse_remaining_drift(plan: FleetPlan, revision: int) -> None:
     if plan.unreported_drift:
         cause = f"is deployed, but differs from the file: {'; '.join(plan.unreported_drift)}"
-        raise UnavailableError(f"revision {revision} of the fleet", cause)
+        raise UnavailableError(describe_revision(plan.state.owner, revision), cause)
 
 
 def report_transfers(ring: Ring, plan: FleetPlan, options: ApplyOptions) -> list[str]:

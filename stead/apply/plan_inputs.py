@@ -300,7 +300,10 @@ def plan_new_ring(
 
     `may_exist` says that the ring is only unreachable, so that what it stores is unknown.
     """
-    state, setup = RingState.build_empty(fleet.name), HostSetup(hostnames=hostnames or {})
+    state, setup = (
+        RingState.build_empty(fleet.name, fleet.owner),
+        HostSetup(hostnames=hostnames or {}),
+    )
     for plan in fleet.plans.values():
         if not plan.directory.is_dir():
             advice = "correct the path in the fleet file"

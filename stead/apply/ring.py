@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.ring_state import RingState
 from steadlib.cli.invocation import Client
@@ -14,36 +16,37 @@ from supervisor.base.control.client import PartCallback
 from supervisor.base.control.messages import Request
 from supervisor.client import sending
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT
-from supervisor.fleet.messages import GetFleet
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.messages import GetFleet, OwnerRequest, build_format_error
 from supervisor.fleet.planning_messages import InspectRing
 from supervisor.ring.remote_commands.client import URL_VARIABLE
 
 
 class Ring:
-    """A ring, with the client for one of its supervisors."""
+    """One owner's part of a ring, with the client for one of its supervisors."""
 
-    def __init__(self, client: Client) -> None:
-        self.client = client
+    def __init__(self, client: Client, owner: str = FLEET_FILE) -> None:
+        self.client, self.owner = client, owner
         self.member_id = ""  # The host that responds to `send`, once the state has been fetched.
 
     @classmethod
-    def choose(cls, root: str | None) -> Ring:
+    def choose(cls, root: str | None, owner: str = FLEET_FILE) -> Ring:
         """Return the ring that the running command's fleet, options or variables select."""
         client, url = sending.choose_client(root), os.environ.get(URL_VARIABLE, "")
-        return cls(client.on(url) if url and not (client.host or root) else client)
+        return cls(client.on(url) if url and not (client.host or root) else client, owner)
 
     def send[Reply](self, request: Request[Reply], *, shown: bool = True) -> Reply:
+        if isinstance(request, OwnerRequest):
+            request = replace(request, owner=self.owner)
         return sending.send_through(self.client, request, shown=shown)
 
     def on(self, member_id: str) -> Ring:
         """Return the ring with a particular host as the one that responds."""
-        return self if member_id == self.member_id else Ring(self.client.on(member_id))
+        return self if member_id == self.member_id else Ring(self.client.on(member_id), self.owner)
 
     def send_to[Reply](self, member_id: str, request: Request[Reply]) -> Reply:
         """Send a request to a particular host."""
-        if member_id == self.member_id:
-            return self.send(request)
-        return sending.send_through(self.client.on(member_id), request)
+        return self.on(member_id).send(request)
 
     def stream_from(self, member_id: str, request: Request[None], on_part: PartCallback) -> None:
         """Send a request to a particular host, and pass each part of its reply to `on_part`."""
@@ -69,5 +72,7 @@ class Ring:
             raise build_too_old_error("the supervisor") from None
         if (fleet := self.send(GetFleet())).format < UNVERSIONED_FORMAT:
             raise build_too_old_error("the supervisor")
+        if fleet.declaration.owner != self.owner:  # It knows only the fleet file.
+            raise build_format_error("the supervisor")
         self.member_id = facts.member_id
         return RingState.build(facts, fleet)

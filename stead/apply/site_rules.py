@@ -1,4 +1,4 @@
-"""Change the rules of sites whose values no file states: passwords and maintenance pages."""
+"""Change the proxy's settings outside a revision: passwords, maintenance and projects' rules."""
 
 from __future__ import annotations
 
@@ -14,5 +14,10 @@ from supervisor.model.reverse_proxy import PROXY_GROUP
 
 def change_rules(ring: Ring, rules: Mapping[str, Mapping[str, str]]) -> None:
     """Change rules, given by service and key, and wait until the proxies use them."""
-    body = dumps({"sites": rules}).encode()
+    change_proxy_settings(ring, {"sites": rules})
+
+
+def change_proxy_settings(ring: Ring, table: Mapping[str, object]) -> None:
+    """Merge a table into the proxy's configuration, and wait until the proxies use it."""
+    body = dumps(table).encode()
     ring.send(ApplyConfig(group=PROXY_GROUP, body=body, by=get_login_name(), wait_s=FLEET_WAIT_S))

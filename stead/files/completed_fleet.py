@@ -64,6 +64,8 @@ class CompletedFleet(FleetWithBackups, frozen=True, kw_only=True):
 
     # By group and key path.
     implied_values: dict[str, dict[tuple[str, ...], object]] = field(default_factory=dict)
+    # A project's keys in the proxy's configuration, by path. The fleet file's are implied values.
+    proxy_settings: dict[tuple[str, ...], object] = field(default_factory=dict)
     # What each service's package declares.
     needs: dict[str, PackageNeeds] = field(default_factory=dict)
     # The names and the port that each service was given.

@@ -79,6 +79,7 @@ from supervisor.fleet.core.declaration import (
     DeclaredReboots,
 )
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.host_file.host_plan import (
     DesiredHost,
     get_subtables,
@@ -86,7 +87,7 @@ from supervisor.model.host_file.host_plan import (
     parse_tables,
 )
 from supervisor.model.lock.operator_list import OperatorList
-from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.secrets.versions import name_version
 from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
 from supervisor.model.spec.spec import (
@@ -170,6 +171,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     source: str
     path: Path
     environment: str = PRODUCTION
+    owner: str = FLEET_FILE  # It is another one if the file is the translation of a project.
     name: str  # The ring's name, or "" if the file fits any ring.
     origin: str = ""  # The origin of the packages that are built from plans.
     builder: str = ""  # The login of the machine that builds them, if the file chooses one.
@@ -211,6 +213,14 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         return list(dict.fromkeys(domain for site in sites for domain in site.domains))
 
     @property
+    def proxy_roles(self) -> tuple[str, ...]:
+        """The roles whose hosts need the reverse proxy, which a project does not declare."""
+        if (proxy := self.services.get(WEB_SERVER)) is not None:
+            return proxy.roles if str(proxy.spec.service_group) == PROXY_GROUP else ()
+        sites = (service for service in self.services.values() if service.site.domains)
+        return tuple(sorted({role for service in sites for role in service.roles}))
+
+    @property
     def secret_keys(self) -> list[SecretKey]:
         return [key for secret in self.secrets.values() for key in secret.keys]
 
@@ -218,6 +228,8 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     def reader_roles(self) -> dict[str, tuple[str, ...]]:
         """The roles that read each group's secrets. The default is the roles of its service."""
         roles = {str(entry.spec.service_group): entry.roles for entry in self.services.values()}
+        if self.proxy_roles:
+            roles[PROXY_GROUP] = self.proxy_roles
         roles |= {key.group: key.roles for key in self.secret_keys}
         return dict(sorted(roles.items()))
 
@@ -308,7 +320,7 @@ def read_document(file: str) -> dict[str, Any]:
 
 
 def parse_fleet_file(
-    document: Mapping[str, Any], file: str, environment: str = PRODUCTION
+    document: Mapping[str, Any], file: str, environment: str = PRODUCTION, owner: str = FLEET_FILE
 ) -> FleetFile:
     """Parse an environment and read its key files, or raise an InputError that names the place."""
     source, path = name_source(file), Path(file).absolute()
@@ -326,8 +338,10 @@ def parse_fleet_file(
     settings = top.subtable("fleet")
     require_known_keys(settings, FLEET_KEYS)
     # `domains` imply a reverse proxy as a further service, and a check of each site's traffic.
-    document["service"] = add_proxy(get_subtables(document, "service", source), source)
-    document["service"] = add_traffic_checks(document["service"])
+    tables = get_subtables(document, "service", source)
+    document["service"] = add_traffic_checks(
+        add_proxy(tables, source) if owner == FLEET_FILE else tables
+    )
     plans = parse_plans(document, source, path.parent)
     origin = parse_origin(settings) if plans else ""
     desired, services = parse_services(document, source, origin)
@@ -346,6 +360,7 @@ def parse_fleet_file(
         source=source,
         path=path,
         environment=environment,
+        owner=owner,
         name=settings.text("name", ""),
         origin=origin,
         builder=settings.text("builder", ""),

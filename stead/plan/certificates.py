@@ -218,9 +218,10 @@ def _plan_sharings(inputs: Inputs) -> Iterator[ShareCertificate]:
 def _list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
     """Return the proxy's secrets none of whose readers is reachable or still in the file."""
     state, fleet = inputs.state, inputs.fleet
-    if any(role in fleet.aws_roles for role in fleet.reader_roles[PROXY_GROUP]):
+    has_other_instances = any(item.list_aws_roles() for item in state.fleet.other_declarations)
+    if has_other_instances or any(role in fleet.aws_roles for role in fleet.proxy_roles):
         return ()  # A new instance may restore them from a snapshot, or with its role's key.
-    listed = list_pinned(inputs.declaration)
+    listed = list_pinned(inputs.declaration) | state.list_foreign_hosts()
 
     def has_reader(readers: Iterable[str]) -> bool:
         return any(reader in listed or state.is_reachable(reader) for reader in readers)

@@ -96,7 +96,7 @@ def build_drafts(fleet: CompletedFleet, state: RingState) -> dict[str, GroupDraf
         table = _follow_versions(table, {f"{name}/{key.key}": key for key in keys})
         table = merge(table, *(nest_value(key.key, build_reference(key)) for key in keys))
         for path, value in fleet.implied_values.get(name, {}).items():
-            table = merge(table, _nest(path, value))
+            table = merge(table, nest(path, value))
         config, stored = dumps(table), facts.config or ""
         drafts[name] = GroupDraft(
             spec=specs[name].render() if name in specs else "",
@@ -117,10 +117,10 @@ def _follow_versions(value: Any, keys: Mapping[str, SecretKey]) -> Any:
     return [_follow_versions(item, keys) for item in value] if isinstance(value, list) else value
 
 
-def _nest(path: Sequence[str], value: object) -> dict[str, object]:
+def nest(path: Sequence[str], value: object) -> dict[str, object]:
     """Return a table with one value, such as {"a": {"b": 1}} for the path ("a", "b")."""
     name, *rest = path
-    return {name: _nest(rest, value) if rest else value}
+    return {name: nest(rest, value) if rest else value}
 
 
 def _build_tables(fleet: FleetFile, state: RingState) -> dict[str, dict[str, object]]:

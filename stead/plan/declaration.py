@@ -22,6 +22,7 @@ from stead.plan.ring_state import RingState
 from stead.plan.shared_data import choose_share
 from stead.plan.withdrawn_alerts import find_withdrawn_webhook
 from steadlib.messages import to_plain
+from supervisor.fleet.core import owners
 from supervisor.fleet.core.declaration import (
     DEFAULTS_VERSION,
     Declaration,
@@ -55,6 +56,7 @@ def build_declaration(
     if layout.hosts != previous.hosts:
         former_hosts = _list_former_hosts(state, listed_ids=list_pinned(layout))
     return Declaration(
+        owner=fleet.owner,
         defaults_version=DEFAULTS_VERSION,
         may_skip_turns=previous.may_skip_turns or not state.fleet.revision,
         selector=name_selector(fleet),
@@ -106,7 +108,8 @@ def _hash_operators(fleet: FleetFile) -> str:
 def name_selector(fleet: FleetFile) -> str:
     """Return the value of `--env` that selects a fleet in its file's directory, or ""."""
     environment = fleet.environment if fleet.environment != PRODUCTION else ""
-    if fleet.path.name == FLEET_FILE or fleet.path.suffix != ".toml":
+    is_project = fleet.owner != owners.FLEET_FILE
+    if is_project or fleet.path.name == FLEET_FILE or fleet.path.suffix != ".toml":
         return environment
     return f"{fleet.path.name}:{environment}" if environment else fleet.path.name
 
@@ -130,11 +133,13 @@ def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[s
 
 def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
     """Return the domains and checks of each service that differs from the defaults."""
+    is_project = fleet.owner != owners.FLEET_FILE
     sites = {
         name: DeclaredSite(
             domains=item.site.domains,
             checks_home_page=item.site.checks_home_page,
             is_restricted=item.site.is_restricted,
+            has_password=is_project and bool(item.site.requires_password),
         )
         for name, item in sorted(fleet.services.items())
     }

@@ -48,7 +48,7 @@ def plan_settings(old: Declaration, new: Declaration) -> Iterator[PlanLine]:
             reason += f"; hosts can no longer install packages of {summarize_names(untrusted)}"
         line = PlanLine("change", "fleet", reason, changes=changes, is_removal=bool(untrusted))
         # On the first apply, the line reads "set fleet", without a reason.
-        is_first = old == Declaration()
+        is_first = old == Declaration(owner=old.owner)
         yield replace(line, is_new=True, shown_reason="") if is_first else line
     elif old.depot_authority != new.depot_authority:
         yield PlanLine("change", "fleet", "the depot's certificate differs")

@@ -15,7 +15,10 @@ from stead.missing_lines import MissingLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import FormatError
 from supervisor.fleet.core.declaration import Protection
-from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.proxy_sharing import list_proxy_hosts
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 
 def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
@@ -26,10 +29,12 @@ def choose_protection(fleet: FleetFile, state: RingState | None) -> Protection:
     if state is not None and state.fleet.revision:
         is_default = state.fleet.declaration.protection.is_default
     else:
-        is_default = has_only_ssh_hosts and not _runs_services(state)
+        is_default = has_only_ssh_hosts and not _runs_services(fleet, state)
     isolate = fleet.isolate
     if isolate is None:
-        isolate = (is_default or _is_on_ssh_hosts(fleet)) and not _runs_without_isolation(state)
+        isolate = (is_default or _is_on_ssh_hosts(fleet)) and not _runs_without_isolation(
+            fleet, state
+        )
     private_network = fleet.private_network
     if private_network is None:
         has_network = state is not None and state.fleet.declaration.protection.private_network
@@ -54,7 +59,7 @@ def _require_logins(fleet: FleetFile) -> None:
 def find_isolation_lines(fleet: FleetFile, state: RingState) -> Iterator[MissingLine]:
     """Yield a line if the default would close the ports of running services."""
     has_safe_default = state.fleet.declaration.protection.is_default or _is_on_ssh_hosts(fleet)
-    if fleet.isolate is None and has_safe_default and _runs_without_isolation(state):
+    if fleet.isolate is None and has_safe_default and _runs_without_isolation(fleet, state):
         yield MissingLine(
             table=fleet.name_table("fleet"),
             line="isolate = true",
@@ -72,13 +77,21 @@ def _is_on_ssh_hosts(fleet: FleetFile) -> bool:
     return bool(fleet.ssh_hosts) and not fleet.aws_roles
 
 
-def _runs_without_isolation(state: RingState | None) -> bool:
+def _runs_without_isolation(fleet: FleetFile, state: RingState | None) -> bool:
     if state is None or not state.fleet.revision:
-        return _runs_services(state)
+        return _runs_services(fleet, state)
     return not state.fleet.declaration.protection.isolate
 
 
-def _runs_services(state: RingState | None) -> bool:
-    groups = state.facts.groups if state is not None else {}
-    # An interrupted first apply may have started the tunnel.
-    return any(group.members for name, group in groups.items() if name != NETWORK_GROUP)
+def _runs_services(fleet: FleetFile, state: RingState | None) -> bool:
+    """Return whether the ring runs a service that is, or may become, this owner's."""
+    if state is None:
+        return False
+    running = {name.partition(".")[0] for name, item in state.facts.groups.items() if item.members}
+    if fleet.owner != FLEET_FILE:
+        return not running.isdisjoint(fleet.services)
+    running -= state.list_foreign_services()
+    running.discard(NETWORK_SERVICE)  # An interrupted first apply may have started the tunnel.
+    if list_proxy_hosts(state.fleet.other_declarations):
+        running.discard(WEB_SERVER)
+    return bool(running)

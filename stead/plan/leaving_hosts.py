@@ -1,7 +1,8 @@
 """Decide which members `stead apply` takes out of the ring, because they have left the file.
 
 - A member whose line is deleted is removed once it has unloaded its services.
-- It stays while it claims a role, or runs a service that the fleet does not manage.
+- It stays while it claims a role, runs a service that the file does not manage, or is listed by
+  another owner in the ring.
 - It also stays while it is unreachable. An expelled host could not learn that it has left the
   file, and would run its former services and jobs again after a boot. `stead host remove` expels
   such a host.
@@ -19,6 +20,7 @@ from supervisor.model.private_network import NETWORK_GROUP
 def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[FleetHost]:
     """Return the members that will have nothing left to run under this declaration."""
     former = [state.members[key] for key in declaration.former_hosts if state.is_reachable(key)]
+    former = [host for host in former if host.member_id not in state.list_foreign_hosts()]
     return [
         host
         for host in former

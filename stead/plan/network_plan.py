@@ -6,7 +6,7 @@ field of its spec, so the hosts roll that out and back with the rest of the chan
 A service outside the tunnel uses its host's *ring address*. The *declaration* is the file as the
 ring stores it, and `chooses_addresses` says that one of its specs has `private_network`.
 
-The network is called `FLEET_NETWORK`, and identifies hosts by their member IDs. Its *peers* have
+Each owner has its own network, which identifies hosts by their member IDs. Its *peers* have
 links to each other, and a peer becomes a *user* once those are tested. A host that cannot be set up
 keeps its place, if it has one.
 """
@@ -28,6 +28,7 @@ from steadlib.errors import ConflictError, FormatError
 from supervisor.features.private_network.rules import Network, NetworkConfig
 from supervisor.fleet.core.declaration import Declaration, parse_spec
 from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import build_format_error
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
@@ -58,8 +59,13 @@ def read_config(state: RingState) -> NetworkConfig:
     return parse_config(loads(text, thing=f"configuration of {NETWORK_GROUP}"), "a host")
 
 
-def get_network(config: NetworkConfig) -> Network:
-    return config.networks.get(FLEET_NETWORK, Network())
+def name_network(owner: str) -> str:
+    """Return the name of an owner's network. A project's is that of its application."""
+    return FLEET_NETWORK if owner == FLEET_FILE else owner.replace(".", "-")
+
+
+def get_network(config: NetworkConfig, owner: str) -> Network:
+    return config.networks.get(name_network(owner), Network())
 
 
 def list_default_groups(network: Network) -> tuple[str, ...]:
@@ -76,7 +82,7 @@ def choose_addresses[Fleet: FleetFile](fleet: Fleet, state: RingState, *, is_on:
     default_groups: Collection[str] = ()
     may_have_network = bool(fleet.ssh_hosts) or state.fleet.declaration.protection.private_network
     if (is_on or may_have_network) and NETWORK_SERVICE not in fleet.services:
-        default_groups = list_default_groups(get_network(read_config(state)))
+        default_groups = list_default_groups(get_network(read_config(state), state.owner))
     specs = {}
     for name, service in fleet.services.items():
         declared = state.fleet.declaration.services.get(name)
@@ -97,7 +103,7 @@ def refuse_unlinked_network(declaration: Declaration, state: RingState, source: 
     """Refuse to turn the network on with a command that cannot link the hosts."""
     is_needed = declaration.protection.private_network and len(declaration.hosts) > 1
     was_on = state.fleet.declaration.protection.private_network
-    if is_needed and not (was_on and get_network(read_config(state)).users):
+    if is_needed and not (was_on and get_network(read_config(state), state.owner).users):
         raise ConflictError(
             source,
             f"needs {SUBJECT}, which only a command with SSH logins can set up",
@@ -124,7 +130,7 @@ def plan_network(
     if NETWORK_SERVICE in declaration.services:
         return NetworkPlan()  # The group and its configuration belong to another program.
     config, tunnels = read_config(state), state.get_group(NETWORK_GROUP)
-    network = get_network(config)
+    network = get_network(config, state.owner)
     if not declaration.protection.private_network:
         # A host that was unreachable when the network was turned off still has the service.
         managed = {host.member_id for host in state.fleet.declaration.hosts.values()}

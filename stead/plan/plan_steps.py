@@ -49,6 +49,13 @@ class CopySiteRules(Struct, frozen=True, kw_only=True):
     rules: dict[str, dict[str, str]]  # By service and key.
 
 
+class ChangeProxySettings(Struct, frozen=True, kw_only=True):
+    """Merge a project's keys into the configuration of the proxy, which all owners share."""
+
+    lines: tuple[PlanLine, ...]
+    table: dict[str, object]
+
+
 class StoreSecrets(Struct, frozen=True, kw_only=True):
     """Obtain and store the new values, and allow the present readers to add the new hosts."""
 
@@ -252,6 +259,7 @@ ShownStep = (
     | SecretStep
     | CertificateStep
     | RestoreGroupFiles
+    | ChangeProxySettings
     | LoginStep
     | PublishRevision
     | EndProjectBackups

@@ -39,6 +39,7 @@ from stead.plan.plan_steps import PublishRevision, ShownStep, Step
 from stead.plan.port_conflicts import find_successors
 from stead.plan.postgresql_versions import plan_upgrades
 from stead.plan.project_handover import plan_handovers
+from stead.plan.project_sites import plan_proxy_settings
 from stead.plan.renamed_sites import plan_rule_copies
 from stead.plan.revision_causes import plan_other_causes
 from stead.plan.ring_state import RingState
@@ -104,6 +105,8 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
     secrets = plan_secrets(inputs.secrets)
     preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
+    first_rules, last_rules = plan_proxy_settings(fleet, state)
+    preparations += first_rules
     configs = {name: verdict.config for name, verdict in verdicts.items()}
     refuse_leaving_leaders(new, state, configs)
     refuse_stranded_data(new, state)
@@ -115,7 +118,9 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     grants, removals = list(_plan_grants(secrets)), list(_plan_access_removals(secrets))
     risks: list[PlanLine] = []
     waits = list(_plan_reader_waits(secrets))
-    if any(step.lines for step in (*preparations, *grants, publication, *waits, *removals)):
+    if any(
+        step.lines for step in (*preparations, *grants, publication, *waits, *removals, *last_rules)
+    ):
         risks += [*inputs.risks, *secrets.risks, *overlaps.risks]
         risks += plan_data_risks(fleet, new, state)
         risks += _plan_unchecked_settings(inputs, groups)
@@ -126,11 +131,12 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         lines = plan_other_causes(declaration, state, groups.edited)
         publication = replace(publication, declaration=declaration, service_lines=lines)
     first_logins, last_logins = _plan_logins(inputs, publication.declaration)
+    handovers = plan_handovers(fleet, new, state, inputs.projects)
     steps, later_steps = _order_steps(
         inputs,
         groups,
         first_steps=(*preparations, *first_logins, *grants, publication, *waits),
-        last_steps=(*plan_handovers(fleet, new, state, inputs.projects), *removals, *last_logins),
+        last_steps=(*last_rules, *handovers, *removals, *last_logins),
     )
     unchecked = _warn_about_unchecked_groups(inputs)
     findings = sorted([*list_host_findings(new, state), *groups.findings])

@@ -24,6 +24,7 @@ from stead.plan.plan_steps import EndProjectBackups
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import ProjectFacts
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.storage.project_paths import BACKUP_SUFFIXES
@@ -52,7 +53,9 @@ def _is_backup_service(fleet: FleetFile, name: str) -> bool:
 
 def _group_by_project(fleet: FleetFile, projects: Projects) -> dict[str, list[ProjectFacts]]:
     """Return what the hosts say about each project that the file has, or has had."""
-    names = {item.service for item in projects if item.is_converted} | fleet.services.keys()
+    names = set(fleet.services)
+    if fleet.owner == FLEET_FILE:
+        names.update(item.service for item in projects if item.is_converted)
     grouped: dict[str, list[ProjectFacts]] = {}
     for item in projects:
         if item.service in names:

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetHost, FleetState
 from supervisor.fleet.planning_messages import GroupFacts, RingFacts
 
@@ -26,8 +27,9 @@ class RingState(Struct, frozen=True):
         return cls(fleet, facts, {host.member_id: host for host in fleet.hosts if host.member_id})
 
     @classmethod
-    def build_empty(cls, ring: str) -> RingState:
-        fleet = FleetState(ring=ring, revision=0, declaration=Declaration(), history=[], hosts=[])
+    def build_empty(cls, ring: str, owner: str = FLEET_FILE) -> RingState:
+        declaration = Declaration(owner=owner)
+        fleet = FleetState(ring=ring, revision=0, declaration=declaration, history=[], hosts=[])
         return cls(fleet, RingFacts(member_id="", now=0, is_locked=False, groups={}), {})
 
     def get_group(self, group: object) -> GroupFacts:
@@ -37,6 +39,18 @@ class RingState(Struct, frozen=True):
         """Return a service's group in the ring's declaration, or "" if the service is new."""
         service = self.fleet.declaration.services.get(name)
         return str(service.parse().service_group) if service else ""
+
+    @property
+    def owner(self) -> str:
+        return self.fleet.declaration.owner
+
+    def list_foreign_services(self) -> set[str]:
+        """Return the services of the ring's other owners."""
+        return {item.service for item in self.fleet.claims if item.owner not in (None, self.owner)}
+
+    def list_foreign_hosts(self) -> set[str]:
+        """Return the IDs of the hosts that the ring's other owners list."""
+        return set[str]().union(*(item.list_member_ids() for item in self.fleet.other_declarations))
 
     def is_reachable(self, member_id: str) -> bool:
         return member_id in self.members and self.members[member_id].is_reachable

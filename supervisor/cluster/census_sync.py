@@ -110,8 +110,8 @@ class CensusSync(HostPart):
             return self._render_census
         return self.refresh_render_census()
 
-    def set_retired(self, hosts: frozenset[bytes]) -> None:
-        self._cache.set_retired(hosts)
+    def set_retired(self, hosts: frozenset[bytes]) -> bool:
+        return self._cache.set_retired(hosts)
 
     def refresh_render_census(self) -> Census:
         """Return the current census and use it for subsequent rendering.

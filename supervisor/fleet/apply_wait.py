@@ -22,6 +22,7 @@ from supervisor.fleet.apply_progress import list_group_events
 from supervisor.fleet.core import apply_outcome
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import describe_revision, validate_owner
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.messages import APPLY_AGAIN, AwaitFleet
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
@@ -32,8 +33,8 @@ PAUSE_PER_HOST_S: Final = 0.002  # A waiting command reads the reports of a larg
 class FleetWatch:
     """The observer of one revision."""
 
-    def __init__(self, host: Host, revision: int, say: ProgressCallback) -> None:
-        self._host, self._revision, self._say = host, revision, say
+    def __init__(self, host: Host, owner: str, revision: int, say: ProgressCallback) -> None:
+        self._host, self._owner, self._revision, self._say = host, owner, revision, say
         self._reported: tuple[str, FleetEvent] = ("", FleetEvent({}))
         self._revision_id = b""
         self._kind_since: dict[Kind, float] = {}
@@ -55,8 +56,8 @@ class FleetWatch:
             self._say(Progress(text, event))
 
     def _judge(self) -> ChangeOutcome:
-        subject = f"revision {self._revision} of the fleet"
-        document = read_document(self._host.records)
+        subject = describe_revision(self._owner, self._revision)
+        document = read_document(self._host.records, self._owner)
         if document.revision < self._revision:
             return ChangeOutcome(ChangeState.PENDING, subject, "has not reached this host")
         # Two concurrent applies can get the same number, so the first ID that is seen must stay.
@@ -75,7 +76,7 @@ class FleetWatch:
 
 async def wait_for_revision(host: Host, request: AwaitFleet, say: ProgressCallback) -> None:
     """Return once the fleet matches the revision, or raise the outcome's error."""
-    watch = FleetWatch(host, request.revision, say)
+    watch = FleetWatch(host, validate_owner(request.owner), request.revision, say)
     await wait_for_change(
         host, watch.observe, request.wait_s, say, reports_progress=False, recovery_s=inf
     )

@@ -39,11 +39,13 @@ from supervisor.fleet.core.apply_outcome import PATIENCE_S
 from supervisor.fleet.core.change import ChangeProgress, StepAction, StepProgress
 from supervisor.fleet.core.document import pack, read_document
 from supervisor.fleet.core.host_reports import OBSTACLES_FACT
+from supervisor.fleet.core.owners import name_fact
 from supervisor.fleet.core.service_statuses import build_blocked, build_pending
 from supervisor.fleet.core.start_verdict import Start, judge_start
 from supervisor.fleet.core.status_types import Convergence, FleetService
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.memory_file import Memories, MemoryFile
+from supervisor.fleet.owner_parts import OwnerParts
 from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.permits import lacks_permit
@@ -56,7 +58,7 @@ DONE_KEPT: Final = 16  # The number of successful changes that a host remembers.
 
 
 class ChangeDriver(HostPart):
-    name = "fleet changes"
+    """The driver of the changes of one owner, whose memory it gets."""
 
     def __init__(self, host: Host, memory: MemoryFile) -> None:
         self._host, self._memory = host, memory
@@ -68,7 +70,7 @@ class ChangeDriver(HostPart):
 
     def facts(self) -> Mapping[str, bytes]:
         obstacles = {step_id: status for (step_id, _), status in self._obstacles.items()}
-        return {OBSTACLES_FACT: pack(obstacles)} if obstacles else {}
+        return {name_fact(OBSTACLES_FACT, self._memory.owner): pack(obstacles)} if obstacles else {}
 
     async def run(self) -> None:
         host = self._host
@@ -85,7 +87,7 @@ class ChangeDriver(HostPart):
     def _read_view(self) -> FleetView | None:
         """Return the view, unless this host has nothing to do for any change."""
         try:
-            document = read_document(self._host.records)
+            document = read_document(self._host.records, self._memory.owner)
         except InputError:
             return None
         content = document.content
@@ -147,9 +149,9 @@ class ChangeDriver(HostPart):
 
     def _belongs_to(self, view: FleetView, progress: StepProgress) -> bool:
         host, group = self._host, progress.step.group
-        return host.sys.member_id in view.list_group_hosts(group) and not lacks_permit(
-            host.ring, group
-        )
+        if view.find_rival(progress.step.service) is not None or lacks_permit(host.ring, group):
+            return False
+        return host.sys.member_id in view.list_group_hosts(group)
 
     def _count_hosts_ahead(self, view: FleetView, progress: StepProgress) -> int:
         return sorted(view.list_group_hosts(progress.step.group)).index(self._host.sys.member_id)
@@ -298,3 +300,10 @@ class ChangeDriver(HostPart):
             if member.failure is not None:
                 return f"failed on {member.sys.hostname}: {member.failure.reason}"
         return ""
+
+
+class ChangeDrivers(OwnerParts[ChangeDriver]):
+    name = "fleet changes"
+
+    def __init__(self, host: Host, memories: Memories) -> None:
+        super().__init__(host, lambda owner: ChangeDriver(host, memories.get(owner)))

@@ -1,11 +1,13 @@
-"""Follow the fleet's declaration on this host, and report the result to the ring.
+"""Follow one owner's declaration on this host, and report the result to the ring.
+
+An *owner* is the fleet file, or a project's environment, and each has its own converger.
 
 The converger gives the host its origin keys, users and depot. It then lets a driver act once for
 each service, which loads, adopts, watches or unloads it. It repeats this *pass* when the
 declaration, a rollout or a spec changes, and polls while a service is pending.
 
 - The host runs the services of the roles that the file gives it, and of those that it *claims* with
-  `--role` or an EC2 tag.
+  `--role` or an EC2 tag. Only the roles of the fleet file can be claimed.
 - A *change* is the set of rollouts for one edit of the file. It *retains* the removed services
   until all of them have succeeded.
 - The host's *memory* on disk has the *ancestry* of the last revision that it has followed: the IDs
@@ -21,7 +23,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from math import inf
 from typing import Final
 
@@ -30,7 +32,7 @@ from msgspec.structs import replace
 from hart.installed.c_library import get_host_glibc
 from hart.target import host_target
 from steadlib import about
-from steadlib.errors import ConflictError, InputError, SteadError, with_next
+from steadlib.errors import ConflictError, SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
@@ -38,26 +40,26 @@ from supervisor.base.part import HostPart
 from supervisor.base.text import shorten_line
 from supervisor.fleet import permits
 from supervisor.fleet.core import host_reports
-from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.declaration_validation import SUBJECT
 from supervisor.fleet.core.document import FORMAT, Document, pack, read_document
 from supervisor.fleet.core.document_format_1 import REJECTIONS_FACT, REJECTIONS_KEY
 from supervisor.fleet.core.host_reports import Report
-from supervisor.fleet.core.service_statuses import REASON_MAX
+from supervisor.fleet.core.owner_lookup import iter_documents, list_owners
+from supervisor.fleet.core.owners import FLEET_FILE, describe_owner, name_fact
+from supervisor.fleet.core.service_statuses import REASON_MAX, build_pending
 from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.host_setup import HostSetup
-from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.memory_file import Memories
 from supervisor.fleet.messages import Convergence, FleetService
 from supervisor.fleet.package_installation import RETRY_S
+from supervisor.fleet.project_proxy import ProjectProxy, pass_proxy_on
 from supervisor.fleet.service_driver import ServiceDriver
-from supervisor.fleet.service_observer import is_awaiting_step
 from supervisor.fleet.spec_switching import DeclaredServices
 from supervisor.gossip.change_log import ChangeReader
-from supervisor.model.lock.scopes import FLEET_KEY
-from supervisor.model.role_names import validate_role
-from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.lock.scopes import get_declaration_key
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 POLL_S: Final = 0.5  # The interval between passes while a service is converging.
 # The records that can change the state of a service: rollouts, configurations and rejections.
@@ -70,13 +72,14 @@ NFT_PATH: Final = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 class Converger(HostPart):
     """The component that loads, changes and unloads the services of this host's roles."""
 
-    name = "fleet"
-
-    def __init__(self, host: Host) -> None:
-        self._host = host
-        self.memory = MemoryFile(host)
+    def __init__(
+        self, host: Host, owner: str, memories: Memories, declared: DeclaredServices
+    ) -> None:
+        self._host, self._memories, self._declared = host, memories, declared
+        self.owner, self.memory = owner, memories.get(owner)
         # A forgotten option or an unreadable tag must not unload anything.
-        self._claimed_roles = host.settings.roles or self.memory.current.claimed_roles
+        claimed_roles = host.settings.roles or self.memory.current.claimed_roles
+        self.claimed_roles = claimed_roles if owner == FLEET_FILE else ()
         self._system = HostSystem(
             build=about.build(),
             target=str(host_target()),
@@ -89,81 +92,15 @@ class Converger(HostPart):
         self._drivers: dict[str, ServiceDriver] = {}
         self._record_changes = ChangeReader[str]()
         self._inputs: object = None  # The inputs of the last pass.
-        self._setup = HostSetup(host, self.memory)
-        self.declared = DeclaredServices(host, self.memory, self._is_awaiting_step)
-        host.sync.set_retired(frozenset(self.memory.current.retired_hosts))
+        self._setup = HostSetup(host, self.memory, memories)
+        self._proxy = ProjectProxy(memories)
 
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
 
-    @property
-    def has_pending_change(self) -> bool:
-        """Whether a change has yet to succeed, so that its removals must wait."""
-        try:
-            return FleetView(self._host, read_document(self._host.records)).has_pending_change
-        except InputError:
-            return True
-
-    def _is_awaiting_step(self, group: ServiceGroup) -> bool:
-        """Return whether a rollout is about to decide how a group's first member starts."""
-        try:
-            return is_awaiting_step(FleetView(self._host, read_document(self._host.records)), group)
-        except InputError:
-            return False
-
-    def claim_roles(self, roles: Sequence[str]) -> None:
-        """Claim the roles in an instance's tag, unless `--role` is set."""
-        for role in roles:
-            validate_role(role)
-        if roles and not self._host.settings.roles:
-            self._claimed_roles = tuple(sorted(set(roles)))
-            self._host.sync.notify_services_soon()
-
-    @property
-    def has_volume(self) -> bool:
-        return self._read_declaration().count_volumes(self._claimed_roles) > 0
-
-    def count_volumes(self, service: str) -> int:
-        declaration = self._read_declaration()
-        declared = declaration.services.get(service)
-        return declaration.count_volumes(declared.roles) if declared is not None else 0
-
-    def _read_declaration(self) -> Declaration:
-        try:
-            return read_document(self._host.records).content.declaration
-        except InputError:
-            return Declaration()
-
-    def get_launch_conditions(self) -> dict[str, bool]:
-        """Return what a new cloud instance needs before it enters service, and if it has it.
-
-        For example, `{SUBJECT: True, "web": False}` means that the host follows the declaration,
-        but has yet to load `web`. The caller adds that each loaded service must be serving.
-        """
-        host, report = self._host, self.report
-        if not self._claimed_roles and not report.services:
-            return {}
-        if report.problem or host.sync.waiting_reason or not host.sync.is_initial_sync_complete:
-            return {SUBJECT: False}
-        try:
-            content = read_document(host.records).content
-        except SteadError:
-            return {SUBJECT: False}
-        if not content.id:
-            # Nothing was applied yet. If the ring has snapshots and still no declaration, it is
-            # new, and the host may enter service without services to await the first apply.
-            is_new_ring = host.settings.ring_snapshot and not host.ring.is_alone
-            return {"a ring without a declaration": True} if is_new_ring else {}
-        declaration = content.declaration
-        roles = declaration.list_roles(host.sys.member_id, self._claimed_roles)
-        services = declaration.list_services(roles)
-        if not services and declaration.roles.keys().isdisjoint(roles):
-            # The file has nothing for this host's roles. A stack creates a new role before the
-            # apply that declares it, and may wait until its hosts are in service.
-            is_new_role = host.settings.role_key and not host.ring.is_alone
-            return {"a role without services": True} if is_new_role else {}
-        missing = {name: False for name in services if name not in host.services}
-        return {SUBJECT: report.revision_id == content.id, **missing}
+    def claim_roles(self, roles: tuple[str, ...]) -> None:
+        self.claimed_roles = roles
+        self._host.sync.notify_services_soon()
 
     async def run(self) -> None:
         host = self._host
@@ -187,8 +124,8 @@ class Converger(HostPart):
     def _has_news(self) -> bool:
         """Return whether anything that a pass depends on has changed since the last call."""
         host = self._host
-        if (record := host.records.get(FLEET_KEY)) is None and not self.report.revision:
-            return self._claimed_roles != self.report.claimed_roles
+        if host.records.get(get_declaration_key(self.owner)) is None and not self.report.revision:
+            return self.claimed_roles != self.report.claimed_roles
         specs = [
             (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
@@ -204,13 +141,13 @@ class Converger(HostPart):
         ]
         awaiting = [name for name, service in host.services.items() if service.is_awaiting_way]
         inputs = (
-            record,
+            [host.records.get(get_declaration_key(name)) for name in list_owners(host.records)],
             specs,
             awaiting,
             data,
             host.spec_errors,
             host.ring.lock.trust,
-            self._claimed_roles,
+            self.claimed_roles,
         )
         previous, self._inputs = self._inputs, inputs
         keys = self._record_changes.read_changed_keys(host.records.changes)
@@ -228,31 +165,39 @@ class Converger(HostPart):
         return RETRY_S / 2 if is_failing or report.problem or is_unpublished else inf
 
     def _begin_report(self) -> Report:
-        return Report(format=FORMAT, claimed_roles=self._claimed_roles, system=self._system)
+        return Report(format=FORMAT, claimed_roles=self.claimed_roles, system=self._system)
 
     async def _run_pass(self) -> Report:
         """Follow the declaration once, and return the report. It has any error as its `problem`."""
         report = self._begin_report()
         try:
-            document = read_document(self._host.records)
+            document = read_document(self._host.records, self.owner)
             if self.memory.current.is_ahead_of(document.content):
                 cause = f"is older than revision {self.memory.current.revision} of this host"
                 raise ConflictError(SUBJECT, cause, next="apply the fleet file again")
-            if document.content.id:
+            if self.is_concerned(document):
                 return await self._follow(document)
         except SteadError as error:
             problem = shorten_line(with_next(error), REASON_MAX)
             report = replace(report, revision=self.memory.current.revision, problem=problem)
         for driver in self._drivers.values():
             driver.end_tasks()
+        self._proxy.end_tasks()
         return report
 
+    def is_concerned(self, document: Document) -> bool:
+        """Return whether this host follows a declaration. A project costs other hosts nothing."""
+        if not document.content.id:
+            return False
+        is_listed = self._host.sys.member_id in document.content.declaration.list_member_ids()
+        return self.owner == FLEET_FILE or is_listed or bool(self.memory.current.revision)
+
     async def _follow(self, document: Document) -> Report:
-        host, content, claimed_roles = self._host, document.content, self._claimed_roles
+        host, content, claimed_roles = self._host, document.content, self.claimed_roles
         roles = content.declaration.list_roles(host.sys.member_id, claimed_roles)
-        self._retire_hosts(content.declaration)
+        self._retire_hosts(FleetView(host, document))
         await self._setup.update(FleetView(host, document), has_role=bool(roles))
-        permits.collect(host, content)
+        permits.collect(host)
         view = FleetView(host, document)
         assigned = view.list_own_services(replace(self.memory.current, claimed_roles=claimed_roles))
         if content.ancestry != self.memory.current.ancestry:
@@ -263,6 +208,11 @@ class Converger(HostPart):
             claimed_roles=claimed_roles,
             rejections=self._list_rejections(view, assigned),
         )
+        if self.owner == FLEET_FILE:
+            pass_proxy_on(view, self._memories, is_assigned=WEB_SERVER in assigned)
+        statuses = self._drive_services(view, assigned)
+        if self.owner != FLEET_FILE and (proxy_status := self._proxy.step(view)) is not None:
+            statuses[WEB_SERVER] = proxy_status
         return Report(
             format=FORMAT,
             system=self._system,
@@ -270,7 +220,7 @@ class Converger(HostPart):
             revision=document.revision,
             revision_id=content.id,
             claimed_roles=claimed_roles,
-            services=self._drive_services(view, assigned),
+            services=statuses,
         )
 
     def _list_rejections(self, view: FleetView, assigned: set[str]) -> dict[str, str]:
@@ -282,32 +232,44 @@ class Converger(HostPart):
         change_ids = (change.id for name, change in changes.items() if name in assigned)
         return {change_id: known[change_id] for change_id in change_ids if change_id in known}
 
-    def _retire_hosts(self, declaration: Declaration) -> None:
+    def _retire_hosts(self, view: FleetView) -> None:
         """Drop the lost hosts that have left the file from the groups, unless they claim a role."""
         host = self._host
-        retired = tuple(
-            member
-            for member in map(bytes.fromhex, declaration.former_hosts)
-            if not (host_reports.read_report(host.records, member) or Report()).claimed_roles
-        )
-        if retired != self.memory.current.retired_hosts:
-            self.memory.save(retired_hosts=retired)
-            host.sync.set_retired(frozenset(retired))
+
+        def claims_role(member: bytes) -> bool:
+            report = host_reports.read_report(host.records, member, self.owner)
+            return report is not None and bool(report.claimed_roles)
+
+        former = map(bytes.fromhex, view.declaration.former_hosts)
+        retired = tuple(member for member in former if not claims_role(member))
+        is_new = retired != self.memory.current.retired_hosts
+        self.memory.save(retired_hosts=retired)
+        if drop_retired_hosts(host, self._memories) or is_new:
             host.sync.notify_services_soon()
 
     def _drive_services(self, view: FleetView, assigned: set[str]) -> dict[str, FleetService]:
         """Let each service's driver act once. A driver without a status is no longer needed."""
         statuses = {}
         for name in sorted({*assigned, *self.memory.current.services, *self._drivers}):
+            if (rival := self._find_rival(view, name)) is not None:
+                statuses[name] = build_pending(f"is still in use by {describe_owner(rival)}")
+                continue
             if name not in self._drivers:
                 self._drivers[name] = ServiceDriver(self._host, name, self.memory)
             if (service := self._host.services.get(name)) is not None:
-                self.declared.complete_switch(service, "completing an interrupted update")
+                self._declared.complete_switch(service, "completing an interrupted update")
             if (status := self._drivers[name].step(view, assigned)) is None:
                 del self._drivers[name]
             else:
                 statuses[name] = status
         return statuses
+
+    def _find_rival(self, view: FleetView, name: str) -> str | None:
+        """Return another owner that declares a service too, or has yet to unload it here."""
+        manager = self._memories.find_manager(name)
+        if manager is not None and name not in self.memory.current.services:
+            return manager.owner
+        return view.find_rival(name)
 
     def _publish(self, report: Report) -> None:
         """Publish the report: at once if a state has changed, and less often if only a text has."""
@@ -336,10 +298,20 @@ class Converger(HostPart):
                 journal.write("spec", name, report.services[name].reason, level="warning")
 
     def _encode_facts(self) -> dict[str, bytes]:
-        facts = {host_reports.REPORT_FACT: pack(self.report)}
+        if self.owner != FLEET_FILE and not (self.report.revision or self.report.problem):
+            return {}
+        facts = {name_fact(host_reports.REPORT_FACT, self.owner): pack(self.report)}
         if rejections := self.memory.current.rejections:
             facts[REJECTIONS_FACT] = pack(rejections)
         return facts
+
+
+def drop_retired_hosts(host: Host, memories: Memories) -> bool:
+    """Take the retired hosts out of all groups, unless another owner lists them. Return if new."""
+    retired = {member for memory in memories for member in memory.current.retired_hosts}
+    for document in iter_documents(host.records) if retired else ():
+        retired -= set(map(bytes.fromhex, document.content.declaration.list_member_ids()))
+    return host.sync.set_retired(frozenset(retired))
 
 
 def _strip_reasons(report: Report) -> Report:

@@ -15,6 +15,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.depot_access import find_declared_depot_host
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.depot_token_file import locate_token, parse_token
 from supervisor.fleet.messages import ShareDepotToken
 from supervisor.model.groups.fact_view import DEPOT_TOKEN_FACT, read_host_fact
@@ -51,7 +52,7 @@ class DepotToken(HostPart):
 
     def _find_declared_member(self) -> str:
         with suppress(InputError):
-            declaration = read_document(self._host.records).content.declaration
+            declaration = read_document(self._host.records, FLEET_FILE).content.declaration
             if depot_host := declaration.hosts.get(find_declared_depot_host(declaration)):
                 return depot_host.member_id
         return ""

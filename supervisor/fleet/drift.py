@@ -37,13 +37,14 @@ from supervisor.fleet.core import apply_outcome, host_reports
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.change import ChangeProgress, GroupStep, StepAction, StepProgress
 from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.owners import describe_owner
 from supervisor.fleet.core.start_verdict import Start, judge_start
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.secrets.certificate_authority import examine_switch
 from supervisor.fleet.service_observer import is_about_to_change
 from supervisor.fleet.service_replacements import is_data_returning
 from supervisor.gossip.concurrency.conflicts import list_open_conflicts
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import get_declaration_key
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.spec.spec import ServiceGroup
 
@@ -52,7 +53,7 @@ RETRY_HINT: Final = "correct the file and apply it, or repeat the command with -
 
 def list_findings(view: FleetView) -> list[Finding]:
     """Return all findings, most important first."""
-    host_findings = apply_outcome.list_findings(view.declaration, view.settled_hosts)
+    host_findings = apply_outcome.list_findings(view.declaration, view.list_concerned_hosts())
     stuck, queued = _list_stuck_services(view), _list_queued_services(view)
     latecomers = _list_latecomers(view)
 
@@ -119,8 +120,12 @@ def list_group_findings(view: FleetView) -> list[Finding]:
         findings += _examine_change(view, change)
     for group in view.declaration.list_groups():
         findings += _examine_group(view, group)
+    for name in view.declaration.services:
+        if (rival := view.find_rival(name)) is not None:
+            text = f"is left as it is, because {describe_owner(rival)} declares it too"
+            findings.append(Finding(Kind.BLOCKED, text, name, "rename it in one of them"))
     for conflict in list_open_conflicts(view.host.records):
-        if conflict.key == FLEET_KEY:
+        if conflict.key == get_declaration_key(view.owner):
             hint = (
                 f"apply the right file, and run stead ring resolve {conflict.id[:8]} --keep current"
             )
@@ -249,7 +254,9 @@ def _examine_action(
 def _find_obstacle(view: FleetView, step: GroupStep) -> Finding | None:
     """Return why the group's hosts cannot take the action that is due, if one of them says so."""
     for member_id in sorted(view.list_group_hosts(step.group)):
-        obstacles = host_reports.read_obstacles(view.host.records, bytes.fromhex(member_id))
+        obstacles = host_reports.read_obstacles(
+            view.host.records, bytes.fromhex(member_id), view.owner
+        )
         if (obstacle := obstacles.get(step.id)) is not None:
             kind = Kind.BLOCKED if obstacle.is_blocked else Kind.PENDING
             return Finding(

@@ -23,7 +23,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final, assert_never
 
-from steadlib.errors import InputError, SteadError
+from steadlib.errors import SteadError
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import sleep_until_tick
@@ -42,7 +42,7 @@ from supervisor.cluster.lease.electors import CLOUD_QUERY_S
 from supervisor.fleet.core import elector_rules
 from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.declaration import Declaration, DeclaredElectors
-from supervisor.fleet.core.document import Document, read_document
+from supervisor.fleet.core.document import Document
 from supervisor.fleet.core.elector_rules import (
     Decision,
     ElectorateState,
@@ -51,6 +51,7 @@ from supervisor.fleet.core.elector_rules import (
     Wait,
     Write,
 )
+from supervisor.fleet.core.owner_lookup import iter_documents
 from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.ring_inspection import fetch_role_keys, read_proven_keys
@@ -87,13 +88,12 @@ class FleetElectors(HostPart):
             earlier, self._decisions = self._decisions, {}
             if not host.sync.is_initial_sync_complete or host.sync.waiting_reason:
                 continue
-            try:
-                document = read_document(host.records)
-            except InputError:
-                continue  # The converger reports an unreadable declaration.
-            for group in document.content.declaration.electors:
-                with self._error_boundary.guard(group):
-                    await self._check_group(ServiceGroup.parse(group), document, earlier.get(group))
+            for document in iter_documents(host.records):
+                for name in document.content.declaration.electors:
+                    with self._error_boundary.guard(name):
+                        await self._check_group(
+                            ServiceGroup.parse(name), document, earlier.get(name)
+                        )
 
     async def _check_group(
         self, group: ServiceGroup, document: Document, earlier: tuple[Decision, float] | None

@@ -1,4 +1,4 @@
-"""One host's view of the fleet at one moment: its hosts, its changes and its groups.
+"""One host's view of an owner's declaration at one moment: its hosts, changes and groups.
 
 The view only gathers what the ring has stored, and caches it, so create one for each decision.
 
@@ -35,8 +35,8 @@ from supervisor.fleet.core.change import (
     Replacement,
     StepProgress,
 )
-from supervisor.fleet.core.declaration import ConfigScope, parse_spec
-from supervisor.fleet.core.document import Document, read_document
+from supervisor.fleet.core.declaration import ConfigScope, Declaration, parse_spec
+from supervisor.fleet.core.document import Document, build_empty_document, read_document
 from supervisor.fleet.core.group_comparison import (
     Comparison,
     GroupRecord,
@@ -44,6 +44,9 @@ from supervisor.fleet.core.group_comparison import (
     compare_group,
 )
 from supervisor.fleet.core.group_selection import OpenChange
+from supervisor.fleet.core.owner_lookup import list_other_declarations
+from supervisor.fleet.core.owners import FLEET_FILE, validate_owner
+from supervisor.fleet.core.proxy_sharing import list_proxy_roles
 from supervisor.fleet.core.service_ownership import Memory
 from supervisor.fleet.core.service_statuses import CONVERGED
 from supervisor.fleet.core.serving_check import Expectation, require_serving
@@ -54,17 +57,20 @@ from supervisor.fleet.restore_trial import read_trial
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import NO_REVISION, ConfigId
 from supervisor.model.lifecycle.events import ServiceState
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import get_declaration_key
+from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def read_view(host: Host, say: ProgressCallback = ignore) -> FleetView:
+def read_view(host: Host, owner: str, say: ProgressCallback = ignore) -> FleetView:
     """Return the present view. An unreadable document counts as empty, so it can be replaced."""
+    key = get_declaration_key(validate_owner(owner))
     try:
-        document = read_document(host.records)
+        document = read_document(host.records, owner)
     except InputError as error:
         say(warning(f"this host ignores the stored declaration: {error}"))
-        document = Document(host.records.history(FLEET_KEY)[0].version.major)
+        document = build_empty_document(owner, host.records.history(key)[0].version.major)
     return FleetView(host, document)
 
 
@@ -73,7 +79,61 @@ class FleetView:
         self.host, self.document = host, document
         self.content, self.declaration = document.content, document.content.declaration
         self.states = GroupStates(host, document)
+        self.owner = document.owner
         self._records: dict[str, GroupRecord] = {}
+
+    # --- Other owners
+
+    @cached_property
+    def other_declarations(self) -> list[Declaration]:
+        return list_other_declarations(self.host.records, self.owner)
+
+    def find_rival(self, service: str) -> str | None:
+        """Return another owner that declares one of this one's services too."""
+        if service not in self.declaration.services:
+            return None
+        return next(
+            (item.owner for item in self.other_declarations if service in item.services), None
+        )
+
+    def concerns_host(self, member: FleetHost) -> bool:
+        """Return whether a member matters to this owner. The fleet file has the unlisted ones."""
+        if member.roles or member.services or member.member_id in self._listed_ids:
+            return True
+        if member.member_id in self._foreign_ids:
+            return False
+        return self.owner == FLEET_FILE or member.member_id in self.declaration.former_hosts
+
+    @cached_property
+    def _listed_ids(self) -> set[str]:
+        return self.declaration.list_member_ids()
+
+    @cached_property
+    def _foreign_ids(self) -> set[str]:
+        return set[str]().union(*(item.list_member_ids() for item in self.other_declarations))
+
+    def concerns_group(self, group: str) -> bool:
+        """Return whether a group matters to this owner. The fleet file has the undeclared ones."""
+        if group in self._used_groups:
+            return True
+        service = group.partition(".")[0]
+        is_foreign = any(service in item.services for item in self.other_declarations)
+        return self.owner == FLEET_FILE and not is_foreign
+
+    @cached_property
+    def _used_groups(self) -> set[str]:
+        declaration, groups = self.declaration, set(self.declared_groups)
+        specs = [service.parse() for service in declaration.services.values()]
+        specs += [
+            parse_spec(service.spec)
+            for change in self.content.changes
+            for service in change.retained_services.values()
+        ]
+        groups.update(str(spec.service_group) for spec in specs)
+        groups.update(bind.group for spec in specs for bind in spec.binds)
+        groups.update([PROXY_GROUP] if list_proxy_roles(declaration) else [])
+        groups.update([NETWORK_GROUP] if declaration.protection.private_network else [])
+        return groups
 
     # --- Hosts
 
@@ -164,6 +224,9 @@ class FleetView:
                 members=self.host.census.reachable_members(group),
             )
         return require_serving(self.hosts, self.declaration, expectations, self.list_retained())
+
+    def list_concerned_hosts(self) -> list[FleetHost]:
+        return list(filter(self.concerns_host, self.settled_hosts))
 
     def has_hosts(self, group: str) -> bool:
         """Return whether any host runs a group, or is expected to."""

@@ -25,6 +25,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data import observer
 from supervisor.fleet.planning_messages import InspectProjects, ProjectFacts
 from supervisor.model.backups.backup_state import STATE_FILE
@@ -68,7 +69,7 @@ def note_conversion(host: HostPort, service: str) -> bool:
     if path.exists():
         return True
     with suppress(InputError):  # The converger reports an unreadable declaration.
-        declaration = read_document(host.records).content.declaration
+        declaration = read_document(host.records, FLEET_FILE).content.declaration
         if service in {*declaration.services, *(data.source for data in declaration.data.values())}:
             with suppress(StorageError):  # The next call tries again.
                 write_atomic(path, b"", mode=0o600)

@@ -196,7 +196,7 @@ class GroupStates:
             return set()
         releases = set()
         for member in self._host.ring.members.list_live_members():
-            report = read_report(self._host.records, member.id) or Report()
+            report = read_report(self._host.records, member.id, self._document.owner) or Report()
             if (status := report.services.get(group.service)) and status.job_release:
                 with suppress(InputError):
                     releases.add(Ident.parse_full(status.job_release))

@@ -68,7 +68,7 @@ async def check_groups(
 ) -> dict[str, GroupVerdict]:
     if any(draft.declared_version is not UNSET for draft in request.drafts.values()):
         raise build_too_old_error("your machine")  # It has yet to change anything.
-    view, verdicts = read_view(host), {}
+    view, verdicts = read_view(host, request.owner), {}
     for name, draft in request.drafts.items():
         try:
             verdicts[name] = await GroupCheck(view, name, request).run()
@@ -82,7 +82,7 @@ async def list_needs(
     host: Host, request: ReadNeeds, _: ProgressCallback
 ) -> dict[str, PackageNeeds]:
     """Return what each draft's package needs from the fleet, such as a database login."""
-    view, needs = read_view(host), {}
+    view, needs = read_view(host, request.owner), {}
     for name in request.drafts:
         if (release := await GroupCheck(view, name, request).find_likely_release()) is not None:
             needs[ServiceGroup.parse(name).service] = read_needs(release)

@@ -26,7 +26,9 @@ from supervisor.fleet import (
     ring_inspection,  # noqa: F401
 )
 from supervisor.fleet.apply_wait import wait_for_revision
+from supervisor.fleet.claim_reading import list_claims
 from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.written_stores import read_published_stores
@@ -36,10 +38,12 @@ from supervisor.fleet.messages import (
     FleetState,
     GetFleet,
 )
+from supervisor.fleet.project_proxy import is_proxy_changing
 
 
-def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
-    view = read_view(host, say)
+def build_state(host: Host, owner: str, say: ProgressCallback = ignore) -> FleetState:
+    view = read_view(host, owner, say)
+    has_projects = owner != FLEET_FILE or bool(view.other_declarations)
     return FleetState(
         ring=host.ring.name,
         revision=view.document.revision,
@@ -49,16 +53,19 @@ def build_state(host: Host, say: ProgressCallback = ignore) -> FleetState:
         format=FORMAT,
         findings=drift.list_group_findings(view),
         open_changes=view.list_open_changes(),
-        data=host.parts[DataKeeper].list_statuses(),
+        data=host.parts[DataKeeper].list_statuses(owner),
         written_stores=read_published_stores(host),
         has_outdated_permits=publisher.has_outdated_permits(view),
+        other_declarations=view.other_declarations,
+        claims=list_claims(host) if has_projects else [],
+        is_proxy_changing=owner != FLEET_FILE and is_proxy_changing(host),
     )
 
 
 @handler()
 async def get_fleet(host: Host, request: GetFleet, say: ProgressCallback) -> FleetState:
     await admission.await_ring(host, say)
-    return build_state(host, say)
+    return build_state(host, request.owner, say)
 
 
 @handler()

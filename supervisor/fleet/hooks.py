@@ -2,11 +2,11 @@
 
 The *declaration* is the fleet file as the ring stores it. The supervisor runs each component:
 
-    Converger        loads and unloads the services of this host's roles
+    Convergers       load and unload the services of this host's roles, for each owner
     DepotToken       shares the token for the depot that Stead runs
     DataKeeper       guards, moves and backs up the services' data
     FleetElectors    changes the hosts that elect each group's leader
-    ChangeDriver     starts and undoes the rollouts for an edit of the file
+    ChangeDrivers    start and undo the rollouts for an edit of the file, for each owner
     Publisher        holds the configurations that `stead apply` is about to publish
     ReaderFollower   changes the hosts that can decrypt each secret
     Rebooter         reboots the host for patches during the file's window
@@ -20,11 +20,13 @@ from steadlib.errors import ConflictError, InputError
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
-from supervisor.fleet.change_driver import ChangeDriver
-from supervisor.fleet.converger import Converger
-from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.change_driver import ChangeDrivers
+from supervisor.fleet.convergers import Convergers
+from supervisor.fleet.core.backup_rules import get_reading_service, is_key_group
 from supervisor.fleet.core.depot_access import list_member_ports
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owner_lookup import find_declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.depot_token import DepotToken
 from supervisor.fleet.electors import FleetElectors
@@ -38,31 +40,28 @@ from supervisor.fleet.service_replacements import DeclaredReplacements
 
 class FleetHooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        converger = Converger(host)
-        host.lifecycle.use_roles(converger)
-        host.rollouts.use_declared(converger.declared)
-        host.use_replacements(DeclaredReplacements(host, converger.memory))
+        convergers = Convergers(host)
+        host.lifecycle.use_roles(convergers)
+        host.rollouts.use_declared(convergers.declared)
+        host.use_replacements(DeclaredReplacements(host, convergers.memories))
         host.firewall.reserve_for_members(partial(read_member_ports, host))
         keeper = DataKeeper(host)
         host.use_data_guard(keeper)
         depot_token = DepotToken(host)
         host.depots.use_token_source(depot_token.find)
-        yield converger
+        yield convergers
         yield depot_token
         yield keeper
         yield FleetElectors(host)
-        yield ChangeDriver(host, converger.memory)
+        yield ChangeDrivers(host, convergers.memories)
         yield Publisher()
         yield ReaderFollower(host)
-        yield Rebooter(host, converger.memory)
+        yield Rebooter(host, convergers.memories.get(FLEET_FILE))
 
     def check_earlier_config(
         self, host: Host, group: str, present: Mapping[str, Any], earlier: Mapping[str, Any]
     ) -> None:
-        try:
-            declaration = read_document(host.records).content.declaration
-        except InputError:
-            return
+        declaration = find_declaration(host.records, get_reading_service(group))
         for name in iter_diverging_secrets(declaration, group, present, earlier):
             raise ConflictError(
                 f"the configuration of {group}",
@@ -71,27 +70,21 @@ class FleetHooks(FeatureHooks):
             )
 
     def find_rotation_command(self, host: Host, group: str, name: str) -> str:
-        try:
-            declaration = read_document(host.records).content.declaration
-        except InputError:
-            return ""
+        declaration = find_declaration(host.records, get_reading_service(group))
         if is_key_group(group) and name == declaration.backups.key_name:
             return "set a new STEAD_BACKUP_KEY and another backup-to, and run stead apply"
         secret = declaration.find_secret_name(group, name)
         return f"stead apply --rotate {secret}" if secret else ""
 
     def find_secret_version(self, host: Host, group: str, key: str) -> str:
-        try:
-            declaration = read_document(host.records).content.declaration
-        except InputError:
-            return ""
+        declaration = find_declaration(host.records, get_reading_service(group))
         return find_stored_name(host, declaration, group, key)
 
 
 def read_member_ports(host: Host) -> tuple[int, ...] | None:
     """Return the ports that only members may use, or None if the declaration is not known."""
     try:
-        content = read_document(host.records).content
+        content = read_document(host.records, FLEET_FILE).content
     except InputError:
         return None
     if not content.id:  # No file has been applied, or it has not reached this host yet.

@@ -3,6 +3,7 @@
 Origin keys verify the signatures of packages, and the depot serves the packages.
 
 - Only a host with a role, which assigns it services, gets them.
+- Only the fleet file chooses the host's default depot. A key stays while another owner has it.
 - A key that the file has removed is *retained* until all rollouts of that edit have succeeded,
   because a group that returns to its old release may need it. Keys that the file never declared are
   left alone.
@@ -27,8 +28,9 @@ from steadlib.linux.account import HABITAT_USER
 from supervisor.api.host import Host
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.declaration_validation import USER_NAME
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.memory_file import Memories, MemoryFile
 from supervisor.systemd.host_setup import add_user, has_group, has_user, run_system_command
 
 ACCOUNT_LOCK: Final = threading.Lock()  # useradd fails if another one holds its lock for long.
@@ -56,11 +58,12 @@ class HostSetup:
     declaration, which are the only ones to remove, and the depot's URL and CA certificate.
     """
 
-    def __init__(self, host: Host, memory: MemoryFile) -> None:
-        self._host, self._memory = host, memory
+    def __init__(self, host: Host, memory: MemoryFile, memories: Memories) -> None:
+        self._host, self._memory, self._memories = host, memory, memories
         self._inputs: object = None  # The inputs of the last setup that has succeeded.
         self._added: tuple[Sequence[str], Sequence[str]] = ((), ())  # Its keys and users.
-        host.depots.use_declared(*memory.current.depot)
+        if memory.owner == FLEET_FILE:
+            host.depots.use_declared(*memory.current.depot)
 
     async def notice_losses(self) -> bool:
         """Return whether a key or a user has been deleted. If so, the next update adds it again."""
@@ -87,22 +90,34 @@ class HostSetup:
         if inputs == self._inputs:
             return
         may_add_users = has_role and self._host.can_switch_user
-        self._host.depots.use_account_provider(provide_account if may_add_users else None)
+        is_listed_by_others = any(
+            other.list_roles(self._host.sys.member_id) for other in view.other_declarations
+        )
+        provides_accounts = may_add_users or (is_listed_by_others and self._host.can_switch_user)
+        self._host.depots.use_account_provider(provide_account if provides_accounts else None)
         if declaration.services:  # A file that was emptied by mistake must not revoke every key.
             removed = [text for text in memory.current.origin_keys if text not in keys]
-            await asyncio.to_thread(self._remove_keys, removed)
+            shared = self._list_shared_keys()
+            await asyncio.to_thread(
+                self._remove_keys, [key for key in removed if key not in shared]
+            )
             kept = (text for text in memory.current.origin_keys if text in keys)
             memory.save(origin_keys=tuple(kept))
         if has_role:
             # The keys are recorded first, so that they can still be removed after a crash.
             memory.save(origin_keys=tuple(dict.fromkeys((*memory.current.origin_keys, *keys))))
             await asyncio.to_thread(self._add_keys_and_users, keys, declaration)
-            if declaration.services or declaration.depot_url:
+            if view.owner == FLEET_FILE and (declaration.services or declaration.depot_url):
                 # The depot's authority is the CA certificate that verifies its TLS connections.
                 memory.save(depot=(declaration.depot_url, declaration.depot_authority))
                 self._host.depots.use_declared(*memory.current.depot)
         self._inputs = inputs
         self._added = (keys if has_role else (), declaration.users if may_add_users else ())
+
+    def _list_shared_keys(self) -> set[str]:
+        """Return the keys that this host trusts for other owners too."""
+        others = (item for item in self._memories if item is not self._memory)
+        return {key for other in others for key in other.current.origin_keys}
 
     def _add_keys_and_users(self, keys: Sequence[str], declaration: Declaration) -> None:
         for text in keys:

@@ -1,4 +1,4 @@
-"""Store on disk what a host remembers about the fleet's declaration.
+"""Store on disk what a host remembers about the declaration of each owner.
 
 This *memory* has the last revision that the host has followed, and the services that it *manages*:
 those that it has loaded for the declaration, or has adopted because their specs matched. The host
@@ -7,6 +7,7 @@ unloads only managed services, so a damaged file can safely count as empty.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import SteadError
 from steadlib.messages import from_plain, to_plain
+from supervisor.fleet.core.owners import FLEET_FILE, is_owner
 from supervisor.fleet.core.service_ownership import Managed, Memory
 from supervisor.gossip.records import checksummed_file
 
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
 
 
 FILE_NAME: Final = "fleet"
+PROJECT_FILE_PREFIX: Final = "project-"
 
 
 def read_memory(path: Path) -> Memory:
@@ -41,8 +44,10 @@ def list_managed_services(settings: Settings) -> list[str]:
 class MemoryFile:
     """The stored `Memory`. Without it, a host adopts the matching services and unloads nothing."""
 
-    def __init__(self, host: Host) -> None:
-        self._path = host.settings.ring_state_dir / FILE_NAME
+    def __init__(self, host: Host, owner: str) -> None:
+        name = FILE_NAME if owner == FLEET_FILE else f"{PROJECT_FILE_PREFIX}{owner}.memory"
+        self._path = host.settings.ring_state_dir / name
+        self.owner = owner
         self.current = Memory()
         try:
             self.current = read_memory(self._path)
@@ -59,3 +64,25 @@ class MemoryFile:
         if self.current.services.get(name) != managed:
             services = {**self.current.services, name: managed}
             self.save(services={key: value for key, value in services.items() if value is not None})
+
+
+class Memories:
+    """The memories of all owners: the fleet file, and the environments of projects."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        paths = sorted(host.settings.ring_state_dir.glob(f"{PROJECT_FILE_PREFIX}*.memory"))
+        projects = filter(is_owner, (path.stem.removeprefix(PROJECT_FILE_PREFIX) for path in paths))
+        self._files = {owner: MemoryFile(host, owner) for owner in (FLEET_FILE, *projects)}
+
+    def __iter__(self) -> Iterator[MemoryFile]:
+        return iter(self._files.values())
+
+    def get(self, owner: str) -> MemoryFile:
+        if owner not in self._files:
+            self._files[owner] = MemoryFile(self._host, owner)
+        return self._files[owner]
+
+    def find_manager(self, service: str) -> MemoryFile | None:
+        """Return the memory of the owner for which this host manages a service."""
+        return next((item for item in self if service in item.current.services), None)

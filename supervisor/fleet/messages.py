@@ -13,10 +13,12 @@ from msgspec import Struct
 from steadlib.errors import ConflictError
 from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.fleet.core.apply_outcome import Finding
+from supervisor.fleet.core.claims import Claim
 from supervisor.fleet.core.data_reports import DataStatus, WrittenStores
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.core.group_selection import OpenChange
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import (
     Checkout,
     Convergence,
@@ -62,9 +64,18 @@ class FleetState(Struct, kw_only=True):
     # By member ID. A host with None may have any backups, and one with Stead 0.5.0 does not tell.
     written_stores: dict[str, WrittenStores | None] = {}
     has_outdated_permits: bool = False  # Even an unchanged file then gets a new revision.
+    other_declarations: list[Declaration] = []  # Those of the ring's other owners.
+    claims: list[Claim] = []  # Those of all services, unless the fleet file is the only owner.
+    is_proxy_changing: bool = False  # Whether an unfinished change of the fleet file has it.
 
 
-class GetFleet(Request[FleetState], tag="fleet state"):
+class OwnerRequest[Reply](Request[Reply], kw_only=True):
+    """A request about the declaration of one owner: the fleet file, or a project's environment."""
+
+    owner: str = FLEET_FILE
+
+
+class GetFleet(OwnerRequest[FleetState], tag="fleet state"):
     required_role = OperatorRole.VIEW
 
 
@@ -106,7 +117,7 @@ class ShareDepotToken(Request[None], tag="fleet depot token"):
     """Have the depot's host publish the token that `stead apply` has just stored there."""
 
 
-class AwaitFleet(Request[None], tag="fleet outcome"):
+class AwaitFleet(OwnerRequest[None], tag="fleet outcome"):
     """Wait until the fleet matches a revision."""
 
     required_role = OperatorRole.VIEW
@@ -134,11 +145,11 @@ class FleetStatus(Struct, kw_only=True):
     entrances: Entrances = Entrances()  # What the command still has to visit from outside.
 
 
-class GetFleetStatus(Request[FleetStatus], tag="fleet status"):
+class GetFleetStatus(OwnerRequest[FleetStatus], tag="fleet status"):
     required_role = OperatorRole.VIEW
 
 
-class CheckFleetStatus(Request[FleetStatus], tag="fleet checked status"):
+class CheckFleetStatus(OwnerRequest[FleetStatus], tag="fleet checked status"):
     """Return the status after all hosts have checked. Wait while a requirement may still be met."""
 
     required_role = OperatorRole.VIEW

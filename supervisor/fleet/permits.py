@@ -23,11 +23,14 @@ from supervisor.cluster.rollout.core import document
 from supervisor.fleet.core.change import GroupStep
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Content
+from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.proxy_sharing import list_proxy_roles
 from supervisor.fleet.core.release_choice import follows_channel
 from supervisor.gossip.engine.core.record_exchange import has_left
 from supervisor.gossip.keys.identity import member_id
 from supervisor.gossip.record_types import departed_key
-from supervisor.model.lock.scopes import FLEET_KEY, PERMIT_PREFIX, get_key_group
+from supervisor.model.lock.scopes import PERMIT_PREFIX, get_declaration_key, get_key_group
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, Strategy
 from supervisor.ring.lock.core import progress
 from supervisor.ring.lock.core.authority import list_recorded_groups, read_authority
@@ -50,13 +53,19 @@ def list_entitled(host: Host, declaration: Declaration) -> dict[str, set[bytes]]
             keys.pop(member.id.hex(), None)
         else:
             keys[member.id.hex()] = member.announcement.public_key
+    roles = {
+        str(service.parse().service_group): set(service.roles)
+        for service in declaration.services.values()
+    }
+    if proxy_roles := list_proxy_roles(declaration):
+        roles.setdefault(PROXY_GROUP, proxy_roles)
     return {
-        str(service.parse().service_group): {
+        group: {
             keys[pinned.member_id]
             for pinned in declaration.hosts.values()
-            if pinned.member_id in keys and not set(pinned.roles).isdisjoint(service.roles)
+            if pinned.member_id in keys and not roles[group].isdisjoint(pinned.roles)
         }
-        for service in declaration.services.values()
+        for group in roles
     }
 
 
@@ -81,8 +90,9 @@ def sign(
 
     `former_groups` has the group in which a service still runs, if the file has changed its group.
     """
-    if (signer := host.ring.prover.find_signer(FLEET_KEY)) is None:
-        raise host.ring.prover.build_denial(FLEET_KEY)
+    key = get_declaration_key(declaration.owner)
+    if (signer := host.ring.prover.find_signer(key)) is None:
+        raise host.ring.prover.build_denial(key)
     if are_current(host, declaration, before, former_groups):
         return before.permits
     return tuple(map(signer.approve, _iter_intents(host, declaration, former_groups)))
@@ -97,9 +107,14 @@ def are_current(
     return intents == [permit.intent for permit in valid]
 
 
-async def record(host: Host, declaration: Declaration, before: Declaration) -> None:
+async def record(
+    host: Host, declaration: Declaration, before: Declaration, others: Iterable[Declaration]
+) -> None:
     """Store in the groups' tables who may run them, and whether they follow their channels."""
     entitled, formerly = list_entitled(host, declaration), list_entitled(host, before)
+    for other in others:  # A host keeps its permit for the proxy that another owner needs.
+        for group, keys in list_entitled(host, other).items():
+            formerly.get(group, set()).difference_update(keys)
     # A group is delegated if its hosts may roll out its channel's releases without a signature.
     delegations = {}
     for service in declaration.services.values():
@@ -166,16 +181,20 @@ def is_approval_usable(host: Host, step: GroupStep) -> bool:
     return record is None or record.version.major < step.approval.intent.revision
 
 
-def collect(host: Host, content: Content) -> None:
-    """Store the permits that a declaration has for this host."""
+def collect(host: Host) -> None:
+    """Store the permits that the declarations have for this host. Several may have the proxy's."""
     prover, trust = host.ring.prover, host.ring.lock.trust
     claim = claim_key(host.ring.identity.key.public_key)
-    collected = {}
-    for permit in content.permits:
-        group = get_key_group(permit.intent.key)
-        is_new = claim in permit.intent.allowed and prover.permits.get(group) != permit
-        if is_new and trust.is_approved(permit):
-            collected[group] = permit
+    offered: dict[str, list[Approval]] = {}
+    for content in (item.content for item in iter_documents(host.records)):
+        for permit in content.permits:
+            if claim in permit.intent.allowed and trust.is_approved(permit):
+                offered.setdefault(get_key_group(permit.intent.key), []).append(permit)
+    collected = {
+        group: permits[-1]
+        for group, permits in offered.items()
+        if prover.permits.get(group) not in permits
+    }
     if collected:
         prover.store_permits({**prover.permits, **collected})
         host.ring.publish()

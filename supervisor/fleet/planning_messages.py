@@ -18,6 +18,7 @@ from supervisor.fleet.core.declaration import ConfigScope
 from supervisor.fleet.core.group_comparison import Standing
 from supervisor.fleet.core.group_selection import GroupEdit
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.messages import OwnerRequest
 
 
 class SecretFacts(Struct, kw_only=True):
@@ -74,7 +75,7 @@ class RingFacts(Struct, kw_only=True):
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
 
 
-class InspectRing(Request[RingFacts], tag="fleet inspect"):
+class InspectRing(OwnerRequest[RingFacts], tag="fleet inspect"):
     required_role = OperatorRole.ADMINISTER
     roles: tuple[str, ...] = ()  # The roles whose keys are needed.
 
@@ -131,7 +132,7 @@ class GroupVerdict(Struct, kw_only=True):
     effects: list[str] = []  # What the responding host's member does with the configuration.
 
 
-class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
+class CheckGroups(OwnerRequest[dict[str, GroupVerdict]], tag="fleet check"):
     """Validate groups against their packages, without installing a package or trusting a key."""
 
     required_role = OperatorRole.ADMINISTER
@@ -141,7 +142,7 @@ class CheckGroups(Request[dict[str, GroupVerdict]], tag="fleet check"):
     origin_keys: tuple[str, ...] = ()
 
 
-class ReadNeeds(Request[dict[str, PackageNeeds]], tag="fleet needs"):
+class ReadNeeds(OwnerRequest[dict[str, PackageNeeds]], tag="fleet needs"):
     """Return what the packages of drafts need, by service. An unreadable package is left out."""
 
     required_role = OperatorRole.ADMINISTER

@@ -6,7 +6,8 @@ them in memory, and the request to publish names them by their hashes.
 - A file that the ring already has publishes nothing, whichever revision the client has seen. The
   exceptions are a locked ring that needs other permits, and a ring that has lost a later revision.
 - A changed file is refused if the fleet, or a group that it changes, has changed since the client
-  made its plan. So is a new share for a service whose certificate has been restricted since then.
+  made its plan. So is a new share for a service whose certificate has been restricted since then,
+  and a name, port or domain that another owner has.
 - A dry run only checks the declaration and its size.
 - A client or a reachable member whose Stead is too old is refused. So is a revision whose format
   a member could not read.
@@ -25,7 +26,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, FormatError, SteadError
+from steadlib.errors import ConflictError, FormatError, LimitError, SteadError
 from steadlib.limits import FACT_NAME_MAX, SERVICES_MAX
 from steadlib.listing import summarize_names
 from steadlib.version_check import build_too_old_error
@@ -39,12 +40,15 @@ from supervisor.base.part import HostPart
 from supervisor.base.text import one_line
 from supervisor.certificates.core.documents import list_restricted_domains
 from supervisor.fleet import permits
-from supervisor.fleet.converger import Converger
+from supervisor.fleet.claim_reading import refuse_taken_claims
+from supervisor.fleet.convergers import Convergers
 from supervisor.fleet.core.change import StepAction
 from supervisor.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.fleet.core.declaration_validation import SUBJECT, validate
 from supervisor.fleet.core.document import FORMAT, Content, encode_document, revise
 from supervisor.fleet.core.host_reports import read_report
+from supervisor.fleet.core.owner_lookup import list_owners
+from supervisor.fleet.core.owners import FLEET_FILE, PROJECTS_MAX, describe_revision
 from supervisor.fleet.core.release_choice import GroupState, list_candidates
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_edits import WantedGroup
@@ -58,7 +62,7 @@ from supervisor.fleet.revision_building import PausedRestore, Publication
 from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.member_versions import require_supported_members
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import get_declaration_key
 from supervisor.model.secrets.sealed import list_secret_names
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
@@ -107,10 +111,10 @@ async def publish_checked(
         raise build_too_old_error("your machine")
     await admission.await_ring(host, say)
     require_supported_members(host.records, host.ring.members.list_live_members())
-    async with host.parts[Publisher].lock:
-        view = read_view(host)
+    async with host.parts[Publisher].lock:  # It also orders the claims of different owners.
+        view = read_view(host, request.declaration.owner)
         if request.declaration.needs_third_format or paused is not None:
-            require_newest_format(view)
+            require_newest_format(view, request.declaration)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))
         if request.dry_run:
             revision = choose_revision(view, request.declaration)
@@ -118,7 +122,9 @@ async def publish_checked(
             return revision
         revision = await publish(view, request, paused)
         if host.records.is_locked:
-            await permits.record(host, request.declaration, view.declaration)
+            await permits.record(
+                host, request.declaration, view.declaration, view.other_declarations
+            )
         return revision
 
 
@@ -133,12 +139,17 @@ def check_declaration(declaration: Declaration, say: ProgressCallback) -> None:
             raise FormatError("the depot's CA certificate", "is not in PEM format") from None
 
 
-def require_newest_format(view: FleetView) -> None:
+def require_newest_format(view: FleetView, declaration: Declaration) -> None:
     """Refuse the first revision in the newest format while a member cannot read that."""
-    if view.document.format == FORMAT:
+    if view.owner == FLEET_FILE and view.document.format == FORMAT:
         return
+    # A project does not wait for the upgrade of a host that only runs an older project.
+    declarations = (declaration, *view.other_declarations)
+    listed = set[str]().union(*(item.list_member_ids() for item in declarations))
     for member in view.hosts:
-        report = read_report(view.host.records, bytes.fromhex(member.member_id))
+        if view.owner != FLEET_FILE and member.member_id not in listed:
+            continue
+        report = read_report(view.host.records, bytes.fromhex(member.member_id), FLEET_FILE)
         if member.is_reachable and report is not None and report.format < FORMAT:
             raise build_format_error(member.label)
 
@@ -163,22 +174,30 @@ async def publish(view: FleetView, request: PublishFleet, paused: PausedRestore 
     if not publication.is_unchanged:
         require_planned_state(view, request, publication)
         refuse_restricted_keys_on_shares(host, request.declaration)
+        refuse_taken_claims(view, request.declaration, groups)
+        refuse_further_project(view)
     revision = choose_revision(view, request.declaration)
     content = await publication.build_content(revision, list_releases(view, request, groups))
     body = encode_body(replace(content, permits=signed), request)
     try:
-        await host.ring.put(
-            FLEET_KEY, body, expect=parent.revision, revision=revision, requested=True
-        )
+        key = get_declaration_key(view.owner)
+        await host.ring.put(key, body, expect=parent.revision, revision=revision, requested=True)
     except ConflictError as error:
         if not is_stale(error):
             raise
         cause, current = "has just been changed by another command", error.data.get("current")
         raise ConflictError(SUBJECT, cause, next=APPLY_AGAIN, current=current) from None
-    host.journal.write("ring", "fleet", f"published revision {revision} of the declaration")
-    await begin_steps_without_hosts(host)
+    host.journal.write("ring", "fleet", f"published {describe_revision(view.owner, revision)}")
+    await begin_steps_without_hosts(host, view.owner)
     host.sync.notify_services_soon()
     return revision
+
+
+def refuse_further_project(view: FleetView) -> None:
+    project_count = len(list_owners(view.host.records)) - 1
+    if view.owner != FLEET_FILE and not view.content.id and project_count >= PROJECTS_MAX:
+        cause = f"already has {PROJECTS_MAX} projects and environments, which is the limit"
+        raise LimitError("the ring", cause, next="deploy to other hosts")
 
 
 def sign_permits(view: FleetView, declaration: Declaration) -> tuple[Approval, ...]:
@@ -204,12 +223,12 @@ def _list_former_groups(view: FleetView, declaration: Declaration) -> dict[str, 
     return former_groups
 
 
-async def begin_steps_without_hosts(host: Host) -> None:
+async def begin_steps_without_hosts(host: Host, owner: str) -> None:
     """Give the groups that no host runs their new state now, so that commands see it.
 
     If this fails, the group's first host does it.
     """
-    view = read_view(host)
+    view = read_view(host, owner)
     for change in view.changes:
         actions = change.list_actions()
         for step in change.change.steps:
@@ -298,7 +317,8 @@ def choose_revision(view: FleetView, declaration: Declaration) -> int:
     """Return a number above every revision that this host or one of the groups has followed."""
     host = view.host
     # After the ring was restored, this host's memory or a mark may know of a later revision.
-    revisions = [view.document.revision, host.parts[Converger].memory.current.revision]
+    memory = host.parts[Convergers].get(view.owner).memory.current
+    revisions = [view.document.revision, memory.revision]
     for name in declaration.list_groups():
         rollout = host.rollouts.get_rollout(ServiceGroup.parse(name))
         if rollout and rollout.mark and rollout.mark.is_newer_than(revisions[0]):

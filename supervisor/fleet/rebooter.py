@@ -35,6 +35,8 @@ from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.fleet.core import reboot_rules
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import pack, read_document, unpack
+from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.reboot_rules import RebootReport, Surroundings
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
@@ -90,13 +92,13 @@ class Rebooter(SymptomSource):
             if host.sync.is_initial_sync_complete and not host.shutdown_reason:
                 facts = self.facts()
                 with suppress(InputError):  # The converger reports an unreadable declaration.
-                    await self._step(FleetView(host, read_document(host.records)))
+                    await self._step(FleetView(host, read_document(host.records, FLEET_FILE)))
                 if facts != self.facts():
                     host.sync.publish()
 
     def _has_work(self) -> bool:
         with suppress(InputError):
-            if read_document(self._host.records).content.declaration.reboots.schedule:
+            if read_document(self._host.records, FLEET_FILE).content.declaration.reboots.schedule:
                 return True
         return bool(self.facts() or self._awaited)
 
@@ -207,14 +209,26 @@ class Rebooter(SymptomSource):
         return f"the data of {summarize_names(names)} is being restored or moved" if names else ""
 
     def _observe(self, view: FleetView) -> Surroundings:
-        host, declaration = self._host, view.declaration
+        host = self._host
+        # A reboot also takes down the services of the projects on this host.
+        documents = (item for item in iter_documents(host.records) if item.owner != FLEET_FILE)
+        projects = (FleetView(host, document) for document in documents)
+        views = [
+            view,
+            *(item for item in projects if item.declaration.list_roles(host.sys.member_id)),
+        ]
         live = {member.hex() for member in host.ring.get_responsive_member_ids()}
         live.add(host.sys.member_id)
-        expected = {item.member_id: name for name, item in declaration.hosts.items()}
+        expected = {
+            item.member_id: name
+            for other in views
+            for name, item in other.declaration.hosts.items()
+        }
         expected |= {item.member_id: item.name for item in view.hosts if item.roles}
         unhealthy = {
             member.sys.hostname
-            for group in declaration.list_groups()
+            for other in views
+            for group in other.declared_groups
             for member in host.census.reachable_members(group)
             if member.sys.member_id != host.sys.member_id
             if not member.serving and member.state != ServiceState.DOWN
@@ -225,7 +239,9 @@ class Rebooter(SymptomSource):
             unreachable=[name for key, name in expected.items() if key and key not in live],
             unhealthy=sorted(unhealthy),
             has_pending_change=any(
-                not item.is_complete and not item.has_failed for item in view.changes
+                not item.is_complete and not item.has_failed
+                for other in views
+                for item in other.changes
             ),
         )
 

@@ -78,7 +78,8 @@ async def restore_together(
         followers=request.followers, job_wait_s=request.job_wait_s, may_return=request.may_return
     )
     if (publication := request.publication) is not None:
-        publisher.require_newest_format(read_view(host))
+        declaration = publication.declaration
+        publisher.require_newest_format(read_view(host, declaration.owner), declaration)
         require_open_rollouts(host, publication, (request.service, *request.followers))
         publication = replace(publication, by=request.by)
         wish = replace(wish, publish=partial(publish, host, publication, say))

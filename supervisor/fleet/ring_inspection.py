@@ -56,7 +56,7 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
     proven = read_proven_keys(host)
     role_keys = await fetch_role_keys(host, request.roles, proven) if host.settings.role_key else {}
     stored_groups = {key.split("/")[1] for key in host.records.keys("group/")}
-    view = read_view(host)
+    view = read_view(host, request.owner)
     return RingFacts(
         member_id=host.sys.member_id,
         now=clock.wall(),

@@ -36,6 +36,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.fleet import service_observer, service_replacements
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.host_reports import NO_PERMIT
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.core.service_ownership import Managed, with_declared_address
 from supervisor.fleet.core.service_states import RULES, Action, State, classify
 from supervisor.fleet.core.service_statuses import (
@@ -233,7 +234,7 @@ class ServiceDriver:
             return build_pending(f"waiting for {host_ahead} to switch first")
         released = self._list_finished_releases(view)
         self._memory.save_service(self._name, Managed(good.spec, view.content.id, is_starting=True))
-        self._log(f"follows revision {view.document.revision} of the fleet's declaration")
+        self._log(f"follows {describe_revision(view.owner, view.document.revision)}")
         load_admitted(self._host, spec, package, ignore)
         if released and (service := self._host.services.get(self._name)) is not None:
             service.records.save(released=released)

@@ -30,7 +30,6 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
-from steadlib.errors import InputError
 from supervisor.api.host import Host
 from supervisor.fleet.core.change import Replacement
 from supervisor.fleet.core.declaration import (
@@ -38,10 +37,11 @@ from supervisor.fleet.core.declaration import (
     DeclaredService,
     parse_spec,
 )
-from supervisor.fleet.core.document import NO_DOCUMENT, Document, read_document
+from supervisor.fleet.core.document import Document
+from supervisor.fleet.core.owner_lookup import find_document, iter_documents
 from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.fleet.fleet_view import FleetView
-from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.memory_file import Memories
 from supervisor.model.groups.replacements import Rename, Replacements
 from supervisor.model.spec.spec import ServiceSpec, Topology
 
@@ -163,20 +163,16 @@ def _iter_renames(document: Document) -> Iterator[Rename]:
 
 
 class DeclaredReplacements(Replacements):
-    def __init__(self, host: Host, memory: MemoryFile) -> None:
-        self._host, self._memory = host, memory
-
-    def _read_document(self) -> Document:
-        try:
-            return read_document(self._host.records)
-        except InputError:
-            return NO_DOCUMENT  # The converger reports it, and unloads nothing.
+    def __init__(self, host: Host, memories: Memories) -> None:
+        self._host, self._memories = host, memories
 
     def list_renames(self) -> tuple[Rename, ...]:
-        return tuple(_iter_renames(self._read_document()))
+        documents = iter_documents(self._host.records)
+        return tuple(rename for document in documents for rename in _iter_renames(document))
 
     def list_in_the_way(self, name: str) -> list[str]:
-        view, memory = FleetView(self._host, self._read_document()), self._memory.current
+        view = FleetView(self._host, find_document(self._host.records, name))
+        memory = self._memories.get(view.owner).current
         if not view.replacements:
             return []
         return [

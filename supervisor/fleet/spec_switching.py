@@ -20,14 +20,13 @@ hosts that lose it until all steps have succeeded.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledPackage
 from hart.version import ident_key
-from steadlib.errors import InputError, NotFoundError, SteadError
+from steadlib.errors import NotFoundError, SteadError
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base.control.client import ignore
@@ -36,12 +35,15 @@ from supervisor.cluster.rollout.declared import DeclaredSpecs
 from supervisor.fleet.core import host_reports, service_ownership
 from supervisor.fleet.core.change import FAILURE_STATES
 from supervisor.fleet.core.declaration import parse_spec
-from supervisor.fleet.core.document import NO_DOCUMENT, Content, Document, read_document
+from supervisor.fleet.core.document import Content, Document
 from supervisor.fleet.core.host_reports import Report
+from supervisor.fleet.core.owner_lookup import find_document, iter_documents
 from supervisor.fleet.core.service_ownership import Managed, Switch
 from supervisor.fleet.core.status_types import Convergence
+from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_states import GroupStates
-from supervisor.fleet.memory_file import MemoryFile
+from supervisor.fleet.memory_file import Memories
+from supervisor.fleet.service_observer import is_awaiting_step
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import hash_text
 from supervisor.model.groups.turns import RolloutRole
@@ -71,29 +73,34 @@ def _hold_back_newer(service: Service, former: Ident) -> None:
 class DeclaredServices(DeclaredSpecs):
     """The hooks through which rollouts and starts get a managed service's spec.
 
-    `memory` is this host's file of managed services. `is_awaiting_step` says whether the state of a
-    new group has yet to be written. A service's stored `choice` is the release for its next start,
-    and is None before its first one.
+    `memories` has the services that this host manages for each owner. A service's stored `choice`
+    is the release for its next start, and is None before its first one.
     """
 
-    def __init__(
-        self, host: Host, memory: MemoryFile, is_awaiting_step: Callable[[ServiceGroup], bool]
-    ) -> None:
-        self._host, self._memory = host, memory
-        self._is_awaiting_step = is_awaiting_step
+    def __init__(self, host: Host, memories: Memories) -> None:
+        self._host, self._memories = host, memories
 
-    def _read_document(self) -> Document:
-        try:
-            return read_document(self._host.records)
-        except InputError:
-            return NO_DOCUMENT  # The versions of a configuration have their specs all the same.
+    def _read_document(self, name: str) -> Document:
+        """Return the document of a service's owner, or an empty one if that is unreadable."""
+        if (memory := self._memories.find_manager(name)) is None:
+            return find_document(self._host.records, name)
+        return read_view(self._host, memory.owner).document
 
-    def _read_states(self) -> GroupStates:
-        return GroupStates(self._host, self._read_document())
+    def _read_states(self, name: str) -> GroupStates:
+        return GroupStates(self._host, self._read_document(name))
+
+    def _get_record(self, name: str) -> Managed | None:
+        memory = self._memories.find_manager(name)
+        return memory.current.services[name] if memory is not None else None
+
+    def _save_record(self, name: str, managed: Managed) -> None:
+        memory = self._memories.find_manager(name)
+        assert memory is not None
+        memory.save_service(name, managed)
 
     def _find_managed(self, service: Service) -> Managed | None:
         """Return the record of a managed service, unless an operator has changed its settings."""
-        managed = self._memory.current.services.get(service.name)
+        managed = self._get_record(service.name)
         return (
             managed if managed and service_ownership.is_untouched(managed, service.spec) else None
         )
@@ -102,7 +109,7 @@ class DeclaredServices(DeclaredSpecs):
         self, managed: Managed, group: ServiceGroup, state: RolloutTarget
     ) -> Switch | None:
         """Return the spec, release and version of a state, or None if they may not be used yet."""
-        states, spec = self._read_states(), managed.spec
+        states, spec = self._read_states(group.service), managed.spec
         # If only the state's spec is unknown, the service keeps its own. Without the state's
         # configuration, it cannot switch yet.
         if (resolved := states.resolve(group, state)) is not None:
@@ -140,7 +147,7 @@ class DeclaredServices(DeclaredSpecs):
         host, metadata = self._host, package.metadata
         await admission.check_changed_role(host, spec)
         await admission.check_new_balancers(host, spec, service.spec)
-        states = self._read_states()
+        states = self._read_states(service.name)
         resolved = states.resolve(group, state)  # The state may stand for the former group.
         config = states.find_config(spec.service_group, resolved.state if resolved else state)
         await admission.admit(host, spec, package.ident, ignore, document=config)
@@ -169,14 +176,12 @@ class DeclaredServices(DeclaredSpecs):
         is_watched = self._host.rollout_driver.get_role(group) is RolloutRole.SWITCHING
         is_starting = managed.is_starting or not (is_watched or service.serving)
         is_starting |= not parse_spec(switch.spec).should_run  # The stop is watched like a start.
-        self._memory.save_service(
-            service.name, replace(managed, switch=switch, is_starting=is_starting)
-        )
+        self._save_record(service.name, replace(managed, switch=switch, is_starting=is_starting))
         return self.complete_switch(service, reason)
 
     def complete_switch(self, service: Service, reason: str) -> bool:
         """Carry out a saved switch, and return whether none is left. This can be repeated."""
-        managed = self._memory.current.services.get(service.name)
+        managed = self._get_record(service.name)
         if managed is None or (switch := managed.switch) is None:
             return True
         spec = service_ownership.build_spec(switch.spec, managed, service.spec)
@@ -198,7 +203,7 @@ class DeclaredServices(DeclaredSpecs):
             return False
         if switch.spec != managed.spec:
             managed = replace(managed, spec=switch.spec, former_spec_hash=hash_text(managed.spec))
-        self._memory.save_service(service.name, replace(managed, switch=None))
+        self._save_record(service.name, replace(managed, switch=None))
         self._host.sync.notify_services_soon()
         return True
 
@@ -214,36 +219,40 @@ class DeclaredServices(DeclaredSpecs):
         # Without a `choice` of release, this is the first start, which needs the group's state.
         if service.records.current.choice is None and self._find_managed(service) is not None:
             state = self._host.rollouts.get_desired_state(group)
-            if self._is_awaiting_step(group) or self.find_spec(service, group, state) is None:
+            view = FleetView(self._host, self._read_document(service.name))
+            if is_awaiting_step(view, group) or self.find_spec(service, group, state) is None:
                 raise NotYetError(subject, f"is waiting for the configuration of {group}")
 
     def find_destination(self, service: Service) -> ServiceGroup | None:
         """Return the group that a service must enter, once that group's rollout has begun."""
-        declared = self._read_document().content.declaration.services.get(service.name)
+        content = self._read_document(service.name).content
+        declared = content.declaration.services.get(service.name)
         group = declared.parse().service_group if declared is not None else None
         if group is None or group == service.spec.service_group or not self._find_managed(service):
             return None
-        states = self._read_states()
-        enters_group = str(group) in self._read_document().content.former_groups
+        states = self._read_states(service.name)
+        enters_group = str(group) in content.former_groups
         return group if enters_group and not states.is_still_in_former_group(group) else None
 
     def list_removed_services(self) -> frozenset[str]:
-        content = self._read_document().content
-        retained = {name for change in content.changes for name in change.retained_services}
-        return frozenset(retained - content.declaration.services.keys())
+        removed = set[str]()
+        for content in (document.content for document in iter_documents(self._host.records)):
+            retained = {name for change in content.changes for name in change.retained_services}
+            removed |= retained - content.declaration.services.keys()
+        return frozenset(removed)
 
     def list_arriving(self, group: ServiceGroup) -> list[GroupMember]:
         """Return the members of the former group of a service that is entering this one."""
-        content = self._read_document().content
+        content = self._read_document(group.service).content
         former = content.former_groups.get(str(group))
         if former is None or content.declaration.find_service(str(group)) is None:
             return []
         members = self._host.census.members(parse_spec(former.former_spec).service_group)
-        return [member for member in members if self._is_managed_on(member)]
+        return [member for member in members if self._is_managed_on(member, content)]
 
     def list_leaving(self, group: ServiceGroup) -> frozenset[str]:
         """Return the IDs of the members that are losing the service, which rollouts leave out."""
-        content = self._read_document().content
+        content = self._read_document(group.service).content
         service = content.declaration.find_service(str(group))
         if service is None or self._is_held(content, group.service):
             return frozenset()
@@ -254,8 +263,8 @@ class DeclaredServices(DeclaredSpecs):
             member.sys.member_id
             for member in members
             if set(service.roles).isdisjoint(pinned.get(member.sys.member_id, ()))
-            and set(service.roles).isdisjoint(self._read_report(member).claimed_roles)
-            and self._is_managed_on(member)
+            and set(service.roles).isdisjoint(self._read_report(member, content).claimed_roles)
+            and self._is_managed_on(member, content)
         )
 
     def _is_held(self, content: Content, name: str) -> bool:
@@ -279,10 +288,10 @@ class DeclaredServices(DeclaredSpecs):
             has_failed |= mark.state in FAILURE_STATES
         return has_failed
 
-    def _read_report(self, member: GroupMember) -> Report:
-        member_id = bytes.fromhex(member.sys.member_id)
-        return host_reports.read_report(self._host.records, member_id) or Report()
+    def _read_report(self, member: GroupMember, content: Content) -> Report:
+        member_id, owner = bytes.fromhex(member.sys.member_id), content.declaration.owner
+        return host_reports.read_report(self._host.records, member_id, owner) or Report()
 
-    def _is_managed_on(self, member: GroupMember) -> bool:
-        status = self._read_report(member).services.get(member.group.service)
+    def _is_managed_on(self, member: GroupMember, content: Content) -> bool:
+        status = self._read_report(member, content).services.get(member.group.service)
         return status is not None and status.state is not Convergence.MANUAL

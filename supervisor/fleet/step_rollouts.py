@@ -45,6 +45,7 @@ from supervisor.cluster.rollout.core.target import RolloutTarget
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.fleet.core.change import Change, GroupStep, StepProgress
 from supervisor.fleet.core.declaration import DeclaredData, parse_spec
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.config import ConfigId
@@ -233,7 +234,7 @@ class StepRollouts:
         state = StepState.RETURNING if rollout.open else StepState.RETURNED
         mark = self._build_mark(state, progress.reason, is_cancelled=progress.is_cancelled)
         # A return is `urgent`, so that no freeze or window keeps the group in a failed change.
-        reason = f"undoing revision {self._change.revision} of the fleet: {cause}"
+        reason = f"undoing {describe_revision(self._view.owner, self._change.revision)}: {cause}"
         await self._write(
             replace(rollout, id=_to_return_id(step), mark=mark, urgent=True, proposal_reason=reason)
         )
@@ -355,7 +356,7 @@ class StepRollouts:
             (item for item in self._view.document.history if item.revision == revision), None
         )
         author = entry.author if entry is not None and entry.author else "somebody"
-        return f"{author}@fleet", f"revision {revision} of the fleet"
+        return f"{author}@fleet", describe_revision(self._view.owner, revision)
 
     def _build_open(
         self,

@@ -19,7 +19,7 @@ from typing import Final
 from steadlib.http.connection import LOOPBACK
 from supervisor.api.host import Host
 from supervisor.fleet.core.apply_outcome import Finding, Kind
-from supervisor.health.check_report_fact import read_report
+from supervisor.health.check_report_fact import read_member_report
 from supervisor.health.port_checks import (
     Listeners,
     list_idle_ports,
@@ -62,7 +62,7 @@ class BindChecks:
             if is_local:
                 idle_ports = list_idle_ports(self._host.services.values(), listeners)
             else:
-                idle_ports = read_report(self._host, server.sys.member_id).idle_ports
+                idle_ports = read_member_report(self._host, server).idle_ports
             targets += [(server, server.sys.ip, port) for port in ports if port not in idle_ports]
         attempts = (self._connect(*target, is_bound=is_bound) for target in targets)
         findings = list(filter(None, await asyncio.gather(*attempts)))
@@ -112,6 +112,5 @@ class BindChecks:
         return Finding(Kind.FAILED, text, "", advice)
 
     def _knows_idle_ports(self, server: GroupMember) -> bool:
-        member_id = server.sys.member_id
-        is_local = member_id == self._host.sys.member_id
-        return is_local or read_report(self._host, member_id).passed is not None
+        is_local = server.sys.member_id == self._host.sys.member_id
+        return is_local or read_member_report(self._host, server).passed is not None

@@ -17,7 +17,10 @@ from steadlib.limits import RING_FACT_MAX
 from supervisor.api.host import Host
 from supervisor.fleet.core.document import pack, unpack
 from supervisor.fleet.core.host_reports import UNPACKED_MAX
+from supervisor.fleet.core.owner_lookup import find_document
+from supervisor.fleet.core.owners import name_fact
 from supervisor.health.core.evidence import CheckReport
+from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import read_host_fact
 
 REPORT_FACT: Final = "fleet-findings"
@@ -35,9 +38,15 @@ def encode_report(report: CheckReport) -> bytes:
     return body
 
 
-def read_report(host: Host, member_id: str) -> CheckReport:
-    """Return a member's latest report, or an empty one."""
-    fact = read_host_fact(host.records, bytes.fromhex(member_id), REPORT_FACT)
+def read_member_report(host: Host, member: GroupMember) -> CheckReport:
+    """Return the report that covers a service on one host."""
+    owner = find_document(host.records, member.group.service).owner
+    return read_report(host, member.sys.member_id, owner)
+
+
+def read_report(host: Host, member_id: str, owner: str) -> CheckReport:
+    """Return a member's latest report on an owner's declaration, or an empty one."""
+    fact = read_host_fact(host.records, bytes.fromhex(member_id), name_fact(REPORT_FACT, owner))
     return _decode_report(fact.body) if fact is not None and fact.body else CheckReport()
 
 

@@ -24,9 +24,12 @@ from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.fleet.converger import Converger
+from supervisor.fleet.convergers import Convergers
 from supervisor.fleet.core.apply_outcome import Kind
 from supervisor.fleet.core.document import read_document
-from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.core.owners import FLEET_FILE, name_fact
+from supervisor.fleet.fleet_view import FleetView, read_view
+from supervisor.fleet.owner_parts import OwnerParts
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth
 from supervisor.gossip.record_types import fact_prefix
@@ -37,7 +40,7 @@ from supervisor.health.requirement_checks import HostChecks
 from supervisor.health.site_checks import PROBE_TIMEOUT_S
 from supervisor.health.success_cache import Successes
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import get_declaration_key
 
 ROUND_FACT: Final = "fleet-check"
 ROUND_BYTES: Final = 8
@@ -50,10 +53,11 @@ RESPONSE_TIMEOUT_S: Final = 4 * PROBE_TIMEOUT_S
 
 
 class Checker(HostPart):
-    name = "fleet checks"
+    """The checks for one owner, whose converger it gets."""
 
     def __init__(self, host: Host, converger: Converger) -> None:
-        self._host, self._converger = host, converger
+        self._host, self._converger, self._owner = host, converger, converger.owner
+        self._round_fact = name_fact(ROUND_FACT, self._owner)
         self._round = b""
         self._report = CheckReport()
         self._successes, self._has_fleet = Successes(), asyncio.Event()
@@ -61,9 +65,9 @@ class Checker(HostPart):
         self._asking, self._checking = asyncio.Lock(), asyncio.Lock()
 
     def facts(self) -> Mapping[str, bytes]:
-        facts = {ROUND_FACT: self._round} if self._round else {}
+        facts = {self._round_fact: self._round} if self._round else {}
         if self._report.rounds or self._report.revision_id:
-            facts[REPORT_FACT] = encode_report(self._report)
+            facts[name_fact(REPORT_FACT, self._owner)] = encode_report(self._report)
         return facts
 
     # --- Checking this host
@@ -85,15 +89,15 @@ class Checker(HostPart):
         host = self._host
         notifications, changes = ChangeWatch(host.sync.services_notified), ChangeReader[str]()
         while True:
-            if host.records.get(FLEET_KEY) is not None:
+            if host.records.get(get_declaration_key(self._owner)) is not None:
                 self._has_fleet.set()
             await notifications.wait_until_due()
             notifications.consume_if_due()
             keys = changes.read_changed_keys(host.records.changes)
             # None means that any record may have changed.
-            if keys is not None and not any(key.endswith(ROUND_FACT) for key in keys):
+            if keys is not None and not any(key.endswith(self._round_fact) for key in keys):
                 continue
-            rounds = self._list_rounds()
+            rounds = self._list_rounds() if self._is_asked() else ()
             if set(rounds).issubset(self._report.rounds):
                 continue
             async with self._checking:
@@ -102,14 +106,19 @@ class Checker(HostPart):
                 await self._check(rounds)
             await asyncio.sleep(PAUSE_S)
 
+    def _is_asked(self) -> bool:
+        """Return whether this host responds to rounds. That of a project is only for its hosts."""
+        document = read_view(self._host, self._owner).document
+        return self._owner == FLEET_FILE or self._converger.is_concerned(document)
+
     def _list_rounds(self) -> tuple[bytes, ...]:
         records = self._host.records
         members = [
             member
-            for member in sorted(records.find_members_with_fact(ROUND_FACT))
+            for member in sorted(records.find_members_with_fact(self._round_fact))
             if self._host.ring.get_member_health(member) in REACHABLE
         ]
-        facts = (records.get(fact_prefix(member) + ROUND_FACT) for member in members)
+        facts = (records.get(fact_prefix(member) + self._round_fact) for member in members)
         return tuple(fact.body[:ROUND_BYTES] for fact in facts if fact and fact.body)[:ROUNDS_MAX]
 
     async def _check(self, rounds: tuple[bytes, ...]) -> None:
@@ -122,11 +131,11 @@ class Checker(HostPart):
     async def _run_checks(self) -> CheckReport:
         host = self._host
         try:
-            document = read_document(host.records)
+            document = read_document(host.records, self._owner)
         except InputError:
             return CheckReport(passed=())  # The host's report on the declaration says so.
-        if not document.content.id:
-            return CheckReport()  # The ring has no fleet.
+        if not self._converger.is_concerned(document):
+            return CheckReport()
         await self._converger.check_setup()
         declaration = document.content.declaration
         roles = declaration.list_roles(host.sys.member_id, self._converger.report.claimed_roles)
@@ -141,7 +150,9 @@ class Checker(HostPart):
             for host in view.hosts
             if host.roles and host.is_reachable and host.is_supported
         }
-        were_idle = {key: read_report(self._host, key).idle_servers for key in member_ids}
+        were_idle = {
+            key: read_report(self._host, key, self._owner).idle_servers for key in member_ids
+        }
         reports = await self._ask(member_ids)
         # The clients' hosts have judged by the servers' earlier reports.
         if any(report.idle_servers != were_idle[key] for key, report in reports.items()):
@@ -165,6 +176,14 @@ class Checker(HostPart):
         while len(reports) < len(member_ids) and clock.now() < deadline:
             await asyncio.sleep(POLL_S)
             for member_id in sorted(member_ids - reports.keys()):
-                if self._round in (report := read_report(self._host, member_id)).rounds:
+                report = read_report(self._host, member_id, self._owner)
+                if self._round in report.rounds:
                     reports[member_id] = report
         return reports
+
+
+class Checkers(OwnerParts[Checker]):
+    name = "fleet checks"
+
+    def __init__(self, host: Host, convergers: Convergers) -> None:
+        super().__init__(host, lambda owner: Checker(host, convergers.get(owner)))

@@ -17,7 +17,7 @@ from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.data.observer import get_data_dir, get_kind
 from supervisor.fleet.data.worker_tasks import run_task
-from supervisor.health.check_report_fact import read_report
+from supervisor.health.check_report_fact import read_member_report
 from supervisor.health.process_checks import is_up
 from supervisor.health.success_cache import Successes
 from supervisor.model.backups.tasks import ReadUsage
@@ -62,7 +62,7 @@ class DatabaseChecks:
         """Report that all members of a bound group are idle."""
         host = self._host
         members = host.census.serving_members(group)
-        reports = (read_report(host, member.sys.member_id) for member in members)
+        reports = (read_member_report(host, member) for member in members)
         kinds = (bind.name for bind in client.spec.binds if bind.group == group)
         kind = next(filter(BACKING_SERVICES.__contains__, kinds), "")
         if not (kind and members and all(group in report.idle_servers for report in reports)):

@@ -24,6 +24,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.owner_parts import OwnerParts
 from supervisor.fleet.planning_messages import CheckDepot
 from supervisor.health.core.evidence import DepotState
 from supervisor.health.core.requirements import has_own_source, names_channel
@@ -61,8 +62,6 @@ async def check_depot(host: Host, request: CheckDepot, _: ProgressCallback) -> l
 class DepotCheck(HostPart):
     """The test of the depot. Open pages ask every few seconds, and share its recent result."""
 
-    name = "depot check"
-
     def __init__(self) -> None:
         self._subject: object = None
         self._state, self._checked_at = DepotState(), -inf
@@ -79,6 +78,13 @@ class DepotCheck(HostPart):
                 self._state = replace(state, source_errors=errors)
                 self._subject, self._checked_at = subject, clock.now()
             return self._state
+
+
+class DepotChecks(OwnerParts[DepotCheck]):
+    name = "depot check"
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host, lambda _: DepotCheck())
 
 
 def _list_releases(view: FleetView) -> dict[str, Ident]:

@@ -60,7 +60,7 @@ def list_entrances(view: FleetView, verdict: Verdict) -> Entrances:
             host.label: PublicHost(
                 entry=entries.get(host.member_id, ""),
                 address=host.address,
-                other_addresses=read_report(view.host, host.member_id).addresses,
+                other_addresses=read_report(view.host, host.member_id, view.owner).addresses,
             )
             for host in view.hosts
         },
@@ -113,7 +113,7 @@ def _list_ports(view: FleetView) -> Iterator[PublicPort]:
         numbers = {item.port for item in spec.publish if item.source in PUBLIC_SOURCES}
         for member in view.host.census.serving_members(spec.service_group) if numbers else ():
             ports = {number or choose_web_port(member.exports) for number in numbers}
-            idle_ports = read_report(view.host, member.sys.member_id).idle_ports
+            idle_ports = read_report(view.host, member.sys.member_id, view.owner).idle_ports
             balanced_ports = {_find_target_port(item, member) for item in spec.load_balancers}
             if host := labels.get(member.sys.member_id):
                 for port in sorted(ports - balanced_ports - {0, *idle_ports}):

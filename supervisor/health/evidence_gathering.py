@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import filterfalse
 
 from steadlib.errors import InputError
 from supervisor.api.host import Host
@@ -34,7 +35,7 @@ from supervisor.model.groups import secret_reports
 from supervisor.model.groups.census import Census
 from supervisor.model.secrets import sealed
 from supervisor.model.spec.spec import ServiceGroup, Topology
-from supervisor.model.symptom import Symptom
+from supervisor.model.symptom import RING_GROUP, Symptom
 
 
 def gather_evidence(
@@ -45,18 +46,21 @@ def gather_evidence(
     depot: DepotState | None = None,
 ) -> Evidence:
     """Return the evidence. Without `new_reports`, it has the hosts' latest published ones."""
-    host = view.host
+    host, hosts = view.host, view.list_concerned_hosts()
     if new_reports is None:
-        published = {item.member_id: read_report(host, item.member_id) for item in view.hosts}
+        published = {
+            item.member_id: read_report(host, item.member_id, view.owner) for item in hosts
+        }
         reports = {key: item for key, item in published.items() if item.revision_id}
     else:
         reports = dict(new_reports)
     return Evidence(
         declaration=view.declaration,
-        hosts=view.settled_hosts,
+        hosts=hosts,
+        other_groups=frozenset(filterfalse(view.concerns_group, host.census.groups)),
         census=host.census,
         now=clock.wall(),
-        symptoms=symptoms,
+        symptoms=select_symptoms(view, symptoms),
         group_findings=[
             *drift.list_group_findings(view),
             *electors.list_differences(view),
@@ -76,7 +80,21 @@ def gather_evidence(
 
 
 def list_data_statuses(view: FleetView) -> list[DataStatus]:
-    return view.host.parts[DataKeeper].list_statuses() if view.declaration.services else []
+    keeper = view.host.parts[DataKeeper]
+    return keeper.list_statuses(view.owner) if view.declaration.services else []
+
+
+def select_symptoms(view: FleetView, symptoms: Sequence[Symptom]) -> list[Symptom]:
+    """Leave out the symptoms of the hosts and groups that belong only to other owners."""
+    other_hosts = {host.name for host in view.hosts} - {
+        host.name for host in view.hosts if view.concerns_host(host)
+    }
+    return [
+        symptom
+        for symptom in symptoms
+        if symptom.host not in other_hosts
+        if symptom.group in ("", RING_GROUP) or view.concerns_group(symptom.group)
+    ]
 
 
 def list_change_times(view: FleetView) -> dict[str, float]:

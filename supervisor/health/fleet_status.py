@@ -16,18 +16,20 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.entrances import Entrances
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
-from supervisor.health.check_scheduler import Checker
+from supervisor.health.check_scheduler import Checkers
 from supervisor.health.core.evidence import CheckReport
 from supervisor.health.core.judgement import judge
 from supervisor.health.core.problem_summaries import CHANGING, is_unmet, may_pass
 from supervisor.health.core.status_table import build_table
-from supervisor.health.depot_checks import DepotCheck
+from supervisor.health.depot_checks import DepotChecks
 from supervisor.health.entrances import list_entrances
 from supervisor.health.evidence_gathering import gather_evidence
 from supervisor.health.symptoms.ring_symptoms import list_symptoms
 from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import PROXY_GROUP
 
 RECHECK_S: Final = 1.0
 # A restart, a new route or a new certificate may still be on its way to a host.
@@ -39,11 +41,14 @@ async def build_status(
 ) -> FleetStatus:
     """Return the status. Only one with `new_reports` has entrances, and a new test of the depot."""
     host, census, is_checked = view.host, view.host.census, new_reports is not None
-    depot = await host.parts[DepotCheck].examine(view, age_max_s=0 if is_checked else HOST_WATCH_S)
+    depot_check = host.parts[DepotChecks].get(view.owner)
+    depot = await depot_check.examine(view, age_max_s=0 if is_checked else HOST_WATCH_S)
     evidence = gather_evidence(view, list_symptoms(host), new_reports=new_reports, depot=depot)
     verdict = judge(evidence)
     groups, other_drift = build_table(evidence, verdict)
-    others = census.groups.keys() - {row.group for row in groups}
+    others = set(filter(view.concerns_group, census.groups)) - {row.group for row in groups}
+    if view.owner != FLEET_FILE:
+        others.discard(PROXY_GROUP)  # A project uses it without declaring it.
     if view.declaration.protection.private_network:
         others.discard(NETWORK_GROUP)  # The setup of the hosts loads the tunnel.
     return FleetStatus(
@@ -63,8 +68,9 @@ async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallb
     failing_since = began_at = clock.now()
     last_progress = ""
     while True:
-        reports = await host.parts[Checker].collect(read_view(host, say))
-        status = await build_status(read_view(host), reports)
+        view = read_view(host, request.owner, say)
+        reports = await host.parts[Checkers].get(view.owner).collect(view)
+        status = await build_status(read_view(host, view.owner), reports)
         unmet = [problem for problem in status.problems if is_unmet(problem)]
         if not unmet or not all(map(may_pass, unmet)) or clock.now() - began_at >= request.wait_s:
             return status

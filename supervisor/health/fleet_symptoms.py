@@ -18,7 +18,9 @@ from supervisor.api.host import Host
 from supervisor.api.symptom_source import SymptomSource
 from supervisor.base import clock
 from supervisor.fleet.converger import Converger
+from supervisor.fleet.convergers import Convergers
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.proxy_sharing import list_proxy_roles
 from supervisor.fleet.core.status_types import Convergence
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.gossip.messages import MemberHealth
@@ -35,29 +37,30 @@ PEERS_MAX: Final = 2
 class FleetSymptoms(SymptomSource):
     name = "fleet symptoms"
 
-    def __init__(self, host: Host, converger: Converger) -> None:
-        self._host, self._converger = host, converger
+    def __init__(self, host: Host, convergers: Convergers) -> None:
+        self._host, self._convergers = host, convergers
         self._port_watch = PortWatch(host.root.sup / "fleet-open-ports")
 
     async def list_symptoms(self) -> list[Symptom]:
-        return [*self._list_unloaded(), *self._list_data_problems(), *await self._check_ports()]
+        unloaded = [item for owner in self._convergers for item in self._list_unloaded(owner)]
+        return [*unloaded, *self._list_data_problems(), *await self._check_ports()]
 
     async def _check_ports(self) -> list[Symptom]:
         """Test the web ports of the proxies that follow this host's own by ID."""
         host, own_id = self._host, self._host.sys.member_id
-        declaration, proxy = (
-            host.parts[DataKeeper].read_declaration(),
-            host.services.get(WEB_SERVER),
-        )
+        proxy = host.services.get(WEB_SERVER)
         config = (proxy.run.cfg if proxy is not None else None) or {}
-        if WEB_SERVER not in declaration.services or not declaration.checks_from_outside:
+        declarations = host.parts[DataKeeper].list_declarations()
+        users = [item for item in declarations if list_proxy_roles(item)]
+        if not users or not all(item.checks_from_outside for item in users):
             return []
         ids = [member.sys.member_id for member in host.census.serving_members(PROXY_GROUP)]
         others = sorted(set(ids) - {own_id}, key=lambda member_id: (member_id < own_id, member_id))
         peers = (
             host.ring.members.get(bytes.fromhex(member_id)) for member_id in others[:PEERS_MAX]
         )
-        keys = ("http-port",) if declaration.certificates == "none" else ("https-port", "http-port")
+        has_tls = any(item.certificates != "none" for item in users)
+        keys = ("https-port", "http-port") if has_tls else ("http-port",)
         ports = [
             WebPort(PROXY_GROUP, peer, port)
             for peer in peers
@@ -70,7 +73,7 @@ class FleetSymptoms(SymptomSource):
     def _list_data_problems(self) -> Iterator[Symptom]:
         """Yield the services of this host that lack their data, or a recent backup."""
         host, keeper = self._host, self._host.parts[DataKeeper]
-        declared = keeper.read_declaration().services
+        declared = {name for item in keeper.list_declarations() for name in item.services}
         for name, service in host.services.items():
             group = service.spec.service_group
             obstacle = keeper.find_share_notice(name) or keeper.find_obstacle(service)
@@ -91,12 +94,12 @@ class FleetSymptoms(SymptomSource):
                     report_after_s=HOST_PROBLEM_DELAY_S,
                 )
 
-    def _list_unloaded(self) -> list[Symptom]:
-        host, report = self._host, self._converger.report
+    def _list_unloaded(self, converger: Converger) -> list[Symptom]:
+        host, report = self._host, converger.report
         if not report.problem and report.services.keys() <= host.services.keys():
             return []
         try:
-            declaration = read_document(host.records).content.declaration
+            declaration = read_document(host.records, converger.owner).content.declaration
         except InputError:
             return []
         roles = declaration.list_roles(host.sys.member_id, report.claimed_roles)

@@ -26,7 +26,7 @@ from supervisor.health.core.problem_summaries import is_failure, is_unmet
 
 @handler()
 async def get_status(host: Host, request: GetFleetStatus, say: ProgressCallback) -> FleetStatus:
-    return await fleet_status.build_status(read_view(host, say))
+    return await fleet_status.build_status(read_view(host, request.owner, say))
 
 
 @handler()

@@ -1,7 +1,7 @@
 """Create the components with which a supervisor judges its host, its services and the fleet.
 
-Checker          tests the requirements that only this host can test
-DepotCheck       tests whether the depot has the running releases
+Checkers         test the requirements that only this host can test
+DepotChecks      test whether the depot has the running releases
 VerdictReviewer  lets incidents and alerts follow the verdict
 FleetSymptoms    reports lasting problems with the declared services
 HostWatch        watches the host's disks, memory and clock
@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from supervisor.api.feature_hooks import FeatureHooks
 from supervisor.api.host import Host
 from supervisor.base.part import HostPart
-from supervisor.fleet.converger import Converger
-from supervisor.health.check_scheduler import Checker
-from supervisor.health.depot_checks import DepotCheck
+from supervisor.fleet.convergers import Convergers
+from supervisor.health.check_scheduler import Checkers
+from supervisor.health.depot_checks import DepotChecks
 from supervisor.health.fleet_symptoms import FleetSymptoms
 from supervisor.health.symptoms.disk_memory_clock_watch import HostWatch
 from supervisor.health.symptoms.overdue_waits import WaitWatch
@@ -25,10 +25,10 @@ from supervisor.health.verdict_reviewer import VerdictReviewer
 
 class HealthHooks(FeatureHooks):
     def create_parts(self, host: Host) -> Iterator[HostPart]:
-        converger = host.parts[Converger]
-        yield Checker(host, converger)
-        yield DepotCheck()
+        convergers = host.parts[Convergers]
+        yield Checkers(host, convergers)
+        yield DepotChecks(host)
         yield VerdictReviewer(host)
-        yield FleetSymptoms(host, converger)
+        yield FleetSymptoms(host, convergers)
         yield HostWatch(host)
         yield SymptomWatch(host, [WaitWatch(host, host.lifecycle).list_overdue])

@@ -13,8 +13,9 @@ from typing import Final, override
 
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.fleet.fleet_view import read_view
-from supervisor.health.core.alerts import Additions, find_additions
+from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.fleet_view import FleetView
+from supervisor.health.core.alerts import Additions, combine, find_additions
 from supervisor.health.core.judgement import judge
 from supervisor.health.evidence_gathering import gather_evidence
 from supervisor.health.symptoms.symptom_reviewer import SymptomReviewer
@@ -39,9 +40,11 @@ class VerdictReviewer(SymptomReviewer):
         return self._additions.apply(symptoms)
 
     def _find_additions(self, symptoms: Sequence[Symptom]) -> Additions:
-        view = read_view(self._host)
-        if not view.declaration.services:
-            return Additions()
+        documents = iter_documents(self._host.records)
+        views = (FleetView(self._host, item) for item in documents)
+        return combine(self._judge(view, symptoms) for view in views if view.declaration.services)
+
+    def _judge(self, view: FleetView, symptoms: Sequence[Symptom]) -> Additions:
         verdict = judge(gather_evidence(view, symptoms))
         names = {host.label: host.name for host in view.hosts}
         former_ids = view.declaration.former_hosts

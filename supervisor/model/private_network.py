@@ -19,15 +19,15 @@ class PrivateNetwork(Struct, frozen=True, kw_only=True):
     """The private network as one host sees it. `range` is None if that host has no tunnel.
 
     `addresses` holds the tunnel addresses of the host and its peers by member ID, and `users` the
-    hosts whose members of each group are reached at those addresses. On the hosts in
-    `fleet_users`, each service's spec can choose its address, so that a rollout changes it.
+    hosts whose members of each group are reached at those addresses. The `linked_hosts` use a
+    network together with this host. There, a spec chooses its address, so a rollout changes it.
     """
 
     range: IPv4Network | None = None
     port: int = DEFAULT_PORT
     addresses: Mapping[str, str] = field(default_factory=dict)
     users: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    fleet_users: frozenset[str] = frozenset()
+    linked_hosts: frozenset[str] = frozenset()
 
     def get_address(self, group: str, member_id: str, *, is_chosen: bool | None = None) -> str:
         """Return a member's tunnel address, or "" if it is reached at its ring address.
@@ -36,7 +36,7 @@ class PrivateNetwork(Struct, frozen=True, kw_only=True):
         """
         if is_chosen is False:
             return ""
-        if is_chosen and member_id in self.fleet_users:
+        if is_chosen and member_id in self.linked_hosts:
             return self.addresses[member_id]
         return self.addresses.get(member_id, "") if member_id in self.users.get(group, ()) else ""
 

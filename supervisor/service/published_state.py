@@ -204,7 +204,7 @@ class PublishedState:
         if run.rendering is None:
             return self._service.spec.private_network
         network, member_id = host.tunnel.read_network(), host.sys.member_id
-        if member_id not in network.fleet_users:
+        if member_id not in network.linked_hosts:
             return None
         return bool(run.rendering.context["sys"]["ip"] == network.addresses[member_id])
 

@@ -61,6 +61,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, InputError, SteadError
 from supervisor.fleet.core.declaration import ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.reverse_proxy import PROXY_GROUP
 
 
@@ -101,7 +102,7 @@ def complete_file(
     process_hosts = ProcessHosts(layout, state, hostnames or {})
     refusals: list[SteadError] = [] if is_rollback else list(process_hosts.find_unknown(fleet))
     fleet = process_hosts.resolve(fleet, is_rollback=is_rollback)
-    fleet, proxy_settings = split_proxy_settings(fleet)
+    fleet, proxy_settings = split_proxy_settings(fleet, state)
     hosts = placement.place_services(layout, state)
     inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
     refusals += find_rename_errors(inputs)
@@ -136,9 +137,13 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
             proxy_settings,
         ]
     )
+    values = dict(implied.values)
+    is_project = fleet.owner != FLEET_FILE
+    shared_values = values.pop(PROXY_GROUP, {}) if is_project else {}
     completed = replace(
         CompletedFleet.start_from(fleet),
-        implied_values=implied.values,
+        implied_values=values,
+        proxy_settings=shared_values,
         secrets=fleet.secrets | implied.secrets,
         implied_secrets=(*fleet.implied_secrets, *implied.secrets),
         needs=dict(inputs.needs),

@@ -16,6 +16,7 @@ from itertools import count
 from typing import Final
 
 from stead.plan.implied.inputs import Inputs
+from supervisor.fleet.core.proxy_sharing import list_proxy_hosts
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.template_rendering.disclosure import parse_port
 
@@ -55,10 +56,21 @@ def _may_choose(inputs: Inputs, name: str, servers: Collection[str]) -> bool:
     return has_only_ring_clients and name != WEB_SERVER and not inputs.is_running(name)
 
 
+def _may_have_proxy(inputs: Inputs, name: str) -> bool:
+    if WEB_SERVER in inputs.fleet.services and inputs.may_share_host(name, WEB_SERVER):
+        return True
+    has_own_site = not set(inputs.fleet.proxy_roles).isdisjoint(inputs.fleet.services[name].roles)
+    other_hosts = list_proxy_hosts(inputs.state.fleet.other_declarations)
+    return has_own_site or not other_hosts.isdisjoint(inputs.hosts[name])
+
+
 def _list_taken_ports(inputs: Inputs, name: str, used: dict[str, int]) -> set[int]:
     taken = {port for other, port in used.items() if inputs.may_share_host(name, other)}
-    if WEB_SERVER in inputs.fleet.services and inputs.may_share_host(name, WEB_SERVER):
+    if _may_have_proxy(inputs, name):
         taken.update(PROXY_PORTS)
+    for claim in inputs.state.fleet.claims:  # These include the services of other owners.
+        if claim.service not in inputs.fleet.services and claim.hosts & inputs.hosts[name]:
+            taken |= claim.ports
     # A removed service runs until the change has succeeded, so a renamed one must avoid its port.
     declaration = inputs.state.fleet.declaration
     for other in declaration.needs.keys() - inputs.fleet.services.keys():

@@ -31,6 +31,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.spec.spec import ServiceGroup
 
 KeyPath = tuple[str, ...]
@@ -84,6 +85,10 @@ class Inputs(Struct, frozen=True, kw_only=True):
         """Return the value with which the service runs, or None. It may be changing its group."""
         group = self.state.get_declared_group(service) or self.get_group(service)
         return get_path(read_config(self.state.get_group(group)), path)
+
+    def read_proxy_setting(self, path: KeyPath) -> Any:
+        """Return a stored value of the reverse proxy, or None."""
+        return get_path(read_config(self.state.get_group(PROXY_GROUP)), path)
 
     def read_chosen(self, service: str, path: KeyPath) -> Any:
         """Return the value that the user has given a key, in the file or by hand, or None."""

@@ -27,22 +27,26 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.configuration import read_config
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from stead.plan.placement import place_services
+from stead.plan.ring_state import RingState
 from steadlib.errors import ConfigError, ConflictError
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.proxy_sharing import list_proxy_hosts
 from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.groups.web_table import WEB_KEY, has_domains
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, PROXY_PACKAGES, WEB_SERVER
 from supervisor.model.spec.spec import ServiceGroup
 
 
-def split_proxy_settings[Fleet: FleetFile](fleet: Fleet) -> tuple[Fleet, Implied]:
+def split_proxy_settings[Fleet: FleetFile](fleet: Fleet, state: RingState) -> tuple[Fleet, Implied]:
     """Take the proxy's [config] table out of a file, and return its keys as implied values.
 
-    As a table, it would replace the proxy's whole configuration. A file without domains keeps it.
+    As a table, it would replace the proxy's whole configuration. It stays one without any sites.
     """
     tables = dict(fleet.desired.config)
     table = tables.pop(ServiceGroup.parse(PROXY_GROUP), None)
-    if table is None or not fleet.domains:
+    has_sites = fleet.domains or list_proxy_hosts(state.fleet.other_declarations)
+    if table is None or not has_sites:
         return fleet, Implied()
     values = {path: value for path, value in flatten_leaves(table).items() if value != {}}
     settings = Implied(values={PROXY_GROUP: values})
@@ -52,6 +56,8 @@ def split_proxy_settings[Fleet: FleetFile](fleet: Fleet) -> tuple[Fleet, Implied
 def imply_routes(inputs: Inputs) -> Iterator[Implied]:
     fleet = inputs.fleet
     _refuse_to_strand_routes(inputs)
+    if fleet.trusted_proxies is not None and fleet.owner != FLEET_FILE and fleet.domains:
+        yield Implied(values={PROXY_GROUP: {("trusted-proxies",): list(fleet.trusted_proxies)}})
     for name, service in fleet.services.items():
         needs = inputs.needs.get(name)
         package = Ident.parse(needs.release).name if needs else service.spec.ident.name
@@ -67,6 +73,8 @@ def _refuse_to_strand_routes(inputs: Inputs) -> None:
     state, declaration = inputs.state, inputs.state.fleet.declaration
     former_hosts = place_services(declaration, state).get(WEB_SERVER, set())
     leaving = former_hosts - inputs.hosts.get(WEB_SERVER, set())
+    # A host keeps the proxy for the sites of a project.
+    leaving -= list_proxy_hosts(state.fleet.other_declarations)
     known = {*declaration.services, *inputs.fleet.services}
     for group, facts in state.facts.groups.items():
         hosts = set(filter(state.is_reachable, leaving.intersection(facts.members)))

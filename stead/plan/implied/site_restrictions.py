@@ -18,7 +18,7 @@ from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from stead.plan.renamed_sites import find_former_site
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import ConfigScope
-from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.site_access import (
     NETWORKS_KEY,
     NO_PASSWORD_YET,
@@ -33,7 +33,7 @@ from supervisor.model.spec.spec import ServiceSpec
 def imply_restrictions(
     inputs: Inputs, stated: Mapping[KeyPath, object], *, is_rollback: bool
 ) -> Implied:
-    if WEB_SERVER not in inputs.fleet.services:
+    if not inputs.fleet.proxy_roles:
         return Implied()
     rules = dict(_list_retained_rules(inputs, is_rollback=is_rollback))
     for name, service in inputs.fleet.services.items():
@@ -48,7 +48,7 @@ def imply_restrictions(
         if path in stated:
             cause = f'has password, and [config."{PROXY_GROUP}"] has its {PASSWORD_KEY} too'
             raise ConfigError(inputs.locate(name), cause, next="remove one of them")
-        stored_hash = inputs.read_stored(WEB_SERVER, path) or ""
+        stored_hash = inputs.read_proxy_setting(path) or ""
         if site.requires_password:
             rules[path] = stored_hash or NO_PASSWORD_YET
         else:
@@ -65,8 +65,8 @@ def _refuse_reopened_port(inputs: Inputs, name: str) -> None:
     service = inputs.fleet.services[name]
     present_name = find_former_site(inputs.fleet, inputs.state, name) or name
     declared = inputs.state.fleet.declaration.services.get(present_name)
-    has_password = service.site.domains and inputs.read_stored(
-        WEB_SERVER, get_password_path(present_name)
+    has_password = service.site.domains and inputs.read_proxy_setting(
+        get_password_path(present_name)
     )
     if has_password and declared and _is_closed(declared.parse()) and not _is_closed(service.spec):
         raise ConfigError(
@@ -101,7 +101,7 @@ def _list_retained_rules(inputs: Inputs, *, is_rollback: bool) -> Iterator[tuple
         service = inputs.fleet.services.get(path[1])
         is_former_site = service is None or not service.site.domains
         is_retained = is_former_site or (is_rollback and path[-1] == PASSWORD_KEY)
-        if is_retained and (value := inputs.read_stored(WEB_SERVER, path)):
+        if is_retained and (value := inputs.read_proxy_setting(path)):
             yield path, value
 
 
@@ -113,7 +113,7 @@ def find_password_lines(inputs: Inputs, stated: Mapping[KeyPath, object]) -> Ite
         is_declared = site.requires_password is not None or path in stated
         if not site.domains or is_declared or list(path) in file_keys:
             continue
-        if inputs.read_stored(WEB_SERVER, path):
+        if inputs.read_proxy_setting(path):
             yield build_password_line(inputs.fleet.name_table(f"service.{name}"), name)
 
 

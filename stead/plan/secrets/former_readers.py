@@ -57,6 +57,7 @@ def describe_readers(
         else:
             secrets[key] = secret
     entitled = list_pinned(inputs.declaration, access.roles) | access.instances
+    entitled |= rules.list_entitled_hosts(inputs.state.fleet.other_declarations, access.group)
     if access.rules:  # In an unlocked ring, rules apply only while their author is a reader.
         entitled.add(access.facts.rules_author)
     return GroupReaders(

@@ -27,7 +27,6 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ServiceError, SteadError, UnavailableError
 from steadlib.polling import poll_until
 from supervisor.features.private_network.rules import Link, NetworkConfig
-from supervisor.model.private_network import FLEET_NETWORK
 
 RESTART_TIMEOUT_S: Final = 180.0  # The time for each host, because they restart in turns.
 QUIET_S: Final = 2.0  # Clients learn the last member's new address within this time.
@@ -43,21 +42,22 @@ class SshNetwork:
     def __init__(self, setup: Setup, member_ids: Mapping[str, str]) -> None:
         self._setup, self._connections = setup, setup.connections
         self._entries = {member_id: entry for entry, member_id in member_ids.items()}
+        self._name = network_plan.name_network(setup.fleet.owner)
         self._broken_link: UnavailableError | None = None
 
     def link(self, plan: NetworkPlan) -> None:
         self._test_links(plan)
         if plan.joining:
             config = self._read_config()
-            network = get_network(config)
+            network = get_network(config, self._setup.fleet.owner)
             users, groups = plan.joining.union(network.users), list_default_groups(network)
-            admitted = network_rules.with_users(config, FLEET_NETWORK, users, groups)
+            admitted = network_rules.with_users(config, self._name, users, groups)
             self._build_writer(self._entries).write(config, admitted)
 
     def unlink(self, plan: NetworkPlan) -> None:
         config = self._read_config()
-        remaining = network_rules.without_peers(config, FLEET_NETWORK, plan.leaving)
-        if plan.leaving and FLEET_NETWORK not in remaining.networks:
+        remaining = network_rules.without_peers(config, self._name, plan.leaving)
+        if plan.leaving and self._name not in remaining.networks:
             self._await_clients()
         unused = plan.leaving | plan.idle
         self._build_writer(unused).write(config, remaining)
@@ -89,7 +89,7 @@ class SshNetwork:
         """Return the users that the responding host does not reach. Others would need logins."""
         contact, users = (
             self._connections.open_contact(),
-            get_network(network_plan.read_config(state)).users,
+            get_network(network_plan.read_config(state), state.owner).users,
         )
         if contact.member_id not in users:
             return []
@@ -113,7 +113,7 @@ class SshNetwork:
         config, writer = self._read_config(), self._build_writer(self._entries)
         tunnels.check_range(config, self._connections.open_contact().label)
         members = writer.receivers
-        with tunnels.connect(writer, config, FLEET_NETWORK, members, self._load_tunnel) as test:
+        with tunnels.connect(writer, config, self._name, members, self._load_tunnel) as test:
             if (error := test.error) is None:
                 return
             error.next = (
@@ -168,7 +168,7 @@ class SshNetwork:
 
 def are_links_up(state: RingState, host: HostConnection) -> bool:
     """Return whether a rebooted host reaches the hosts that were reachable in `state`."""
-    users = get_network(network_plan.read_config(state)).users
+    users = get_network(network_plan.read_config(state), state.owner).users
     member_id = host.refresh_ring_status().member
     peers = [user for user in users if user != member_id and state.is_reachable(user)]
     return member_id not in users or tunnels.reaches_peers(host, peers)

@@ -33,7 +33,7 @@ from supervisor.model.groups import at_risk
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.groups.fact_view import read_group_fact
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import FLEET_KEY, PROJECT_PREFIX
 from supervisor.model.spec.spec import ServiceGroup
 
 if TYPE_CHECKING:
@@ -206,7 +206,9 @@ class ObservedRollouts:
 
     def _restore_mark(self, rollout: Rollout) -> Rollout:
         """Take the fleet's mark from an earlier revision, if the stored one lacks it."""
-        if rollout.mark is not None or self.host.records.get(FLEET_KEY) is None:
+        records = self.host.records
+        has_declaration = records.get(FLEET_KEY) is not None or records.keys(PROJECT_PREFIX)
+        if rollout.mark is not None or not has_declaration:
             return rollout
         marks = (summary.mark for summary in self._summarize_revisions(rollout.group))
         return replace(rollout, mark=next(filter(None, marks), None))

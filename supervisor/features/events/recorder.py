@@ -33,12 +33,13 @@ from supervisor.features.events.core import document_entries
 from supervisor.features.events.core.selection import EntryFilter
 from supervisor.features.events.core.service_changes import ServiceChanges
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.gossip.change_log import ChangeReader
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.census import GroupMember
 from supervisor.model.groups.fact_view import list_fact_keys, read_host_fact
 from supervisor.model.groups.jobs import read_host_jobs
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import FLEET_KEY, PROJECT_PREFIX, is_declaration_key
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.timeline.core import own_entries
 from supervisor.model.timeline.core.entry import Entry, EntryCode, EntryKind, parse
@@ -201,6 +202,7 @@ class Recorder(HostPart):
         if keys is None:  # The changes are unknown, so examine all records.
             keys_to_check: Iterable[str] = [
                 FLEET_KEY,
+                *records.keys(PROJECT_PREFIX),
                 *records.keys("group/"),
                 *list_fact_keys(records, own_entries.FACT_NAME),
             ]
@@ -208,7 +210,8 @@ class Recorder(HostPart):
             keys_to_check = keys
         for key in keys_to_check:
             # `change` is the stored name of a group's rollout record.
-            if key.endswith(("/change", "/config", FLEET_KEY, f"/{own_entries.FACT_NAME}")):
+            suffixes = ("/change", "/config", f"/{own_entries.FACT_NAME}")
+            if key.endswith(suffixes) or is_declaration_key(key):
                 yield from self._filter_unseen(key, self._read_record_entries(key))
 
     def _filter_unseen(self, key: str, entries: Iterable[Entry]) -> list[Entry]:
@@ -232,7 +235,11 @@ class Recorder(HostPart):
                         name, host.group_configs.documents(ServiceGroup.parse(name))
                     )
                 case ["ring", "fleet"]:
-                    return document_entries.build_fleet_entries(read_document(host.records).history)
+                    document = read_document(host.records, FLEET_FILE)
+                    return document_entries.build_fleet_entries("fleet", document.history)
+                case ["ring", "project", owner]:
+                    document = read_document(host.records, owner)
+                    return document_entries.build_fleet_entries(owner, document.history)
                 case ["member", name, own_entries.FACT_NAME] if name != host.sys.member_id:
                     record = read_host_fact(
                         host.records, bytes.fromhex(name), own_entries.FACT_NAME

@@ -55,7 +55,7 @@ from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
-from supervisor.fleet.core.document import read_selector
+from supervisor.fleet.core.owner_lookup import read_selector
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.health.symptoms.core.incidents import Incident, update_incidents
 from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses

@@ -23,7 +23,6 @@ from msgspec import Struct
 
 from supervisor.model.private_network import (
     DEFAULT_PORT,
-    FLEET_NETWORK,
     INTERFACE,
     NETWORK_GROUP,
     NETWORK_SERVICE,
@@ -118,14 +117,16 @@ def read_private_network(table: Mapping[str, object], member_id: str) -> Private
         raise ValueError(f"an address is outside {tunnel_range}")
     for peer in addresses:
         bytes.fromhex(peer)  # This validates the member ID.
-    fleet = config.networks.get(FLEET_NETWORK, Network())
-    fleet_users = frozenset(config.hosts).intersection(fleet.peers, fleet.users)
+    linked = (
+        frozenset(config.hosts).intersection(network.peers, network.users)
+        for network in config.networks.values()
+    )
     return PrivateNetwork(
         range=tunnel_range,
         port=config.port,
         addresses=addresses,
         users=users,
-        fleet_users=fleet_users if member_id in fleet_users else frozenset(),
+        linked_hosts=frozenset[str]().union(*(hosts for hosts in linked if member_id in hosts)),
     )
 
 
@@ -153,7 +154,7 @@ def list_broken_links(
     network: PrivateNetwork, status: TunnelStatus, live_peers: Collection[str]
 ) -> list[str]:
     """Return the live hosts to which this host would send traffic, but whose link is not up."""
-    users = network.fleet_users.union(*network.users.values())
+    users = network.linked_hosts.union(*network.users.values())
     return sorted(
         peer
         for peer in users.intersection(live_peers)

@@ -32,7 +32,7 @@ LINEAGE_KEY: Final = "ring/lineage"
 # to.
 SAVED_KEYS: Final = re.compile(
     r"ring/(?:lineage|operators|join|join-rules|incident-rules|fleet|freeze|revoked|deletions)"
-    r"|ring/(?:conflict|fleet|lock|revoked|deletions)/.+"
+    r"|ring/(?:conflict|fleet|project|lock|revoked|deletions)/.+"
     r"|group/[^/]+/(?!(?:electorate|lease)$).+"
 )
 

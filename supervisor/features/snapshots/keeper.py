@@ -57,7 +57,7 @@ from supervisor.gossip.keys.identity import MemberKey
 from supervisor.gossip.keys.keyring import NONCE, read_key_id
 from supervisor.gossip.records.records import NO_REVISION
 from supervisor.model.groups.census import ServiceFailure
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import is_declaration_key
 from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 from supervisor.ring.keyfiles import read_key_document
 
@@ -222,7 +222,7 @@ class SnapshotKeeper(SymptomSource):
         # Documents of a former Habitat supervisor are imported before the initial sync is complete.
         if (
             self._may_be_outdated
-            and (key.startswith("group/") or key == FLEET_KEY)
+            and (key.startswith("group/") or is_declaration_key(key))
             and self._host.sync.is_initial_sync_complete
         ):
             raise UnavailableError(

@@ -78,7 +78,7 @@ from supervisor.features.web_ui.hosts import (
     summarize_hosts,
 )
 from supervisor.features.web_ui.session import set_cookie
-from supervisor.fleet.core.document import read_selector
+from supervisor.fleet.core.owner_lookup import read_selector
 from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
 from supervisor.health.summaries import hosts_overview

@@ -21,6 +21,7 @@ from hart.ident import Ident
 from steadlib.limits import SERVICES_MAX
 from supervisor.fleet.core.data_reports import SharePlace
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.versions import name_version, split_name
 from supervisor.model.site_access import get_password_path
@@ -88,6 +89,7 @@ class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # Whether it has `allow-from` or `password`. The proxy is then updated first, so the site is
     # never open.
     is_restricted: bool = False
+    has_password: bool = False  # Only for a project, which does not configure the proxy's group.
 
 
 class ServiceChoices(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -201,8 +203,9 @@ class StagedAuthority(Struct, frozen=True, kw_only=True):
 
 
 class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A whole fleet. A *group* is written SERVICE.GROUP, as in `shop.default`."""
+    """All that one owner runs. A *group* is written SERVICE.GROUP, as in `shop.default`."""
 
+    owner: str = FLEET_FILE  # See owners.py.
     defaults_version: int = 0  # The `DEFAULTS_VERSION` of the command that has read the file.
     # Whether its sites may get a release on all hosts at once. A fleet that an older Stead has
     # begun keeps its turns.
@@ -260,7 +263,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Whether Stead 0.5.0 would misread it."""
         has_versions = bool(self.secret_versions) or self.staged_authority is not None
         has_shares = any(data.share is not None for data in self.data.values())
-        return has_versions or has_shares or self.has_changeable_keys or self.chooses_addresses
+        has_new_keys = self.has_changeable_keys or self.chooses_addresses
+        return has_versions or has_shares or has_new_keys or self.owner != FLEET_FILE
 
     @property
     def has_changeable_keys(self) -> bool:
@@ -268,7 +272,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def requires_password(self, service: str) -> bool:
         scope = self.config_scopes.get(PROXY_GROUP, ConfigScope())
-        return get_password_path(service) in scope.changeable_keys
+        is_configured = get_password_path(service) in scope.changeable_keys
+        return is_configured or self.sites.get(service, DeclaredSite()).has_password
 
     def list_differences(self, other: Declaration) -> list[str]:
         """Return the names of the fields that differ, except those that the publisher sets."""
@@ -311,6 +316,10 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
             for client, declared in sorted(self.services.items())
             if client != name and any(bind.group == group for bind in declared.parse().binds)
         ]
+
+    def list_member_ids(self) -> set[str]:
+        """Return the IDs of the listed hosts."""
+        return {host.member_id for host in self.hosts.values() if host.member_id}
 
     def list_roles(self, member_id: str, claimed_roles: Iterable[str] = ()) -> list[str]:
         """Return the roles that are pinned to a member, and those that it claims."""

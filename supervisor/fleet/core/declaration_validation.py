@@ -11,7 +11,9 @@ from steadlib.errors import ConfigError, FormatError, LimitError
 from steadlib.limits import LEASE_ELECTORS_MAX, SERVICES_MAX
 from steadlib.schedules import schedule
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE, describe_owner, validate_owner
 from supervisor.model.lifecycle.order import describe_cycle, find_dependency_cycle
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.role_names import validate_role
 from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, validate_service_name
 from supervisor.model.spec.update_policy import validate_policy
@@ -27,6 +29,7 @@ SHARE_PATH: Final = re.compile(r"(/(?!\.\.?(/|$))[\w.@+-]{1,255}){1,32}", re.ASC
 
 def validate(declaration: Declaration) -> None:
     """Raise InputError for a declaration that hosts could not follow."""
+    _validate_owner(declaration)
     _validate_services(declaration)
     _validate_hosts(declaration)
     _validate_electors(declaration)
@@ -43,6 +46,20 @@ def validate(declaration: Declaration) -> None:
         raise FormatError("the depot's CA certificate", "contains a private key")
     for group in (*declaration.config_versions, *declaration.config_scopes):
         ServiceGroup.parse(group)
+
+
+def _validate_owner(declaration: Declaration) -> None:
+    """Keep a project away from what the whole ring or a whole host shares."""
+    if validate_owner(declaration.owner) == FLEET_FILE:
+        return
+    own_groups = {str(item.parse().service_group) for item in declaration.services.values()}
+    shared = sorted(declaration.config_scopes.keys() - own_groups)
+    shared += [WEB_SERVER] if WEB_SERVER in declaration.services else []
+    shared += ["roles that hosts claim"] if declaration.roles else []
+    shared += ["reboots"] if declaration.reboots.schedule else []
+    if shared:
+        cause = f"cannot declare {shared[0]}, which only the fleet file can"
+        raise FormatError(describe_owner(declaration.owner), cause)
 
 
 def _validate_hosts(declaration: Declaration) -> None:
@@ -95,6 +112,8 @@ def _validate_services(declaration: Declaration) -> None:
         validate_policy(spec.policy, f"update policy of {name}")
         for role in service.roles:
             validate_role(role)
+    if unknown := sorted(declaration.sites.keys() - specs.keys()):
+        raise FormatError(f"site {unknown[0]}", "has no service")
     for name in specs:
         if cycle := find_dependency_cycle(specs, name):
             raise ConfigError(SUBJECT, f"{cycle[0]} would wait for {describe_cycle(cycle)}")

@@ -1,5 +1,7 @@
 """The ring document that holds a fleet's declaration, its changes, its history and its permits.
 
+Each *owner*, the fleet file or a project's environment, has its own document.
+
 Writing a revision of this document is the only write of `stead apply` that takes effect. Everything
 else follows from it on the hosts.
 
@@ -10,8 +12,8 @@ else follows from it on the hosts.
 
 Format 1, which Stead 0.4.0 has stored, has no changes and is converted when it is read. Format 3
 adds the versions of secrets, a staged certificate authority, the later rounds of a change, the
-passwords of sites, and `private_network` in a spec. A revision without any of them is stored in
-format 2, so that hosts with Stead 0.5.0 can follow it.
+passwords of sites, `private_network` in a spec, and projects. A revision without any of them is
+stored in format 2, so that hosts with Stead 0.5.0 can follow it.
 
 A *permit* lets a host run a group in a *locked* ring, where changes need an operator's signature.
 """
@@ -24,7 +26,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from steadlib.errors import FormatError, InputError, LimitError
+from steadlib.errors import FormatError, LimitError
 from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
@@ -36,12 +38,13 @@ from supervisor.fleet.core.document_format_1 import (
     SpecChange,
     with_unknown_scopes,
 )
+from supervisor.fleet.core.owners import PROJECTS_MAX
 from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
 from supervisor.gossip.records.records import Records
 from supervisor.model.groups.config import hash_text
-from supervisor.model.lock.scopes import FLEET_KEY
+from supervisor.model.lock.scopes import get_declaration_key
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.ring.lock.core.proofs import Approval
 
@@ -144,11 +147,16 @@ class Document(Struct, frozen=True):
     spec_changes: dict[str, SpecChange] | None = None
 
     @property
+    def owner(self) -> str:
+        return self.content.declaration.owner
+
+    @property
     def format(self) -> int:
         return 1 if self.spec_changes is not None else self.content.format
 
 
-NO_DOCUMENT: Final = Document()
+def build_empty_document(owner: str, revision: int = 0) -> Document:
+    return Document(revision, Content(declaration=Declaration(owner=owner)))
 
 
 def pack(value: object) -> bytes:
@@ -167,25 +175,17 @@ def unpack[T](data: bytes, value_type: type[T], limit: int = UNPACKED_MAX) -> T:
     return from_plain(decode(plain, thing=SUBJECT, limit=limit), value_type, thing=SUBJECT)
 
 
-def read_document(records: Records) -> Document:
-    """Return the current document. Raise InputError if it is unreadable."""
-    record = records.get(FLEET_KEY)
-    return NO_DOCUMENT if record is None else _parse_record(record)
+def read_document(records: Records, owner: str) -> Document:
+    """Return an owner's current document. Raise InputError if it is unreadable."""
+    record = records.get(get_declaration_key(owner))
+    return build_empty_document(owner) if record is None else _parse_record(record, owner)
 
 
-def read_selector(records: Records) -> str:
-    """Return the value of `--env` that this fleet's advice needs, or ""."""
-    try:
-        return read_document(records).content.declaration.selector
-    except InputError:
-        return ""
-
-
-@lru_cache(maxsize=2)
-def _parse_record(record: Record) -> Document:
+@lru_cache(maxsize=PROJECTS_MAX + 2)
+def _parse_record(record: Record, owner: str) -> Document:
     revision = record.version.major
     if record.body is None:
-        return Document(revision)
+        return build_empty_document(owner, revision)
     body = from_plain(decode(record.body, thing=SUBJECT), Body, thing=SUBJECT)
     if body.format > FORMAT:
         raise FormatError(
@@ -197,6 +197,8 @@ def _parse_record(record: Record) -> Document:
     else:
         first = unpack(body.content, FirstContent)
         content, spec_changes = _upgrade(first), first.changes
+    if content.declaration.owner != owner:
+        raise FormatError(SUBJECT, "is stored for another owner")
     _validate_content(content)
     services = list(content.edited_services)
     latest = FleetRevision(

@@ -1,6 +1,7 @@
 """The facts in which each host reports how it follows the fleet's declaration.
 
-- A host's *report* names the revision that it follows, and the status of each of its services.
+- A host has a *report* for the fleet file, and one for each project that concerns it. Each
+  names the revision that it follows, and the status of each of its services.
 - Its *obstacles* say why it cannot begin, finish or undo a *step*, the rollout with which an edit
   of the file reaches one group.
 - Its *rejections* say why a new spec has failed on it. Only a document in format 1, which Stead
@@ -25,6 +26,7 @@ from steadlib.version import is_too_old
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.document import Content, Document, unpack
 from supervisor.fleet.core.document_format_1 import REJECTIONS_FACT, REJECTIONS_KEY
+from supervisor.fleet.core.owners import FLEET_FILE, name_fact
 from supervisor.fleet.core.status_types import Convergence, FleetHost, FleetService, HostSystem
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth, MemberId
@@ -57,8 +59,8 @@ class Report(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_nft: bool = False
 
 
-def read_report(records: Records, member: MemberId) -> Report | None:
-    fact = records.get(fact_prefix(member) + REPORT_FACT)
+def read_report(records: Records, member: MemberId, owner: str) -> Report | None:
+    fact = records.get(fact_prefix(member) + name_fact(REPORT_FACT, owner))
     return None if fact is None or fact.body is None else _parse_report(fact.body)
 
 
@@ -70,9 +72,9 @@ def _parse_report(body: bytes) -> Report:
         return Report(problem="its report is unreadable")
 
 
-def read_obstacles(records: Records, member: MemberId) -> dict[str, FleetService]:
+def read_obstacles(records: Records, member: MemberId, owner: str) -> dict[str, FleetService]:
     """Return why a host cannot begin, finish or undo the steps that are due, by their IDs."""
-    fact = records.get(fact_prefix(member) + OBSTACLES_FACT)
+    fact = records.get(fact_prefix(member) + name_fact(OBSTACLES_FACT, owner))
     with suppress(InputError):
         if fact is not None and fact.body is not None:
             return unpack(fact.body, dict[str, FleetService], UNPACKED_MAX)
@@ -128,7 +130,10 @@ def iter_hosts(
         member_id = member.id.hex()
         if member.health is MemberHealth.DEPARTED and member_id not in pinned:
             continue
-        report = read_report(records, member.id) or Report()
+        # Every host publishes the fleet file's report, also in a ring that has none.
+        report = general = read_report(records, member.id, FLEET_FILE) or Report()
+        if document.owner != FLEET_FILE:
+            report = read_report(records, member.id, document.owner) or Report()
         roles = sorted({*pinned.get(member_id, ()), *report.claimed_roles})
         assigned = content.declaration.list_services(roles)
         services = dict.fromkeys(assigned, NOT_RECEIVED)
@@ -159,6 +164,6 @@ def iter_hosts(
             revision=report.revision,
             services=services,
             problem=report.problem,
-            system=report.system,
-            has_nft=report.has_nft,
+            system=general.system,
+            has_nft=report.has_nft or general.has_nft,
         )

@@ -47,7 +47,7 @@ class Managed(Struct, frozen=True, omit_defaults=True):
 
 
 class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a host stores about the last revision that it has followed."""
+    """What a host stores about the last revision of one owner that it has followed."""
 
     revision: int = 0
     ancestry: tuple[bytes, ...] = ()
@@ -58,6 +58,7 @@ class Memory(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: dict[str, Managed] = {}
     done_changes: tuple[str, ...] = ()  # The IDs of the latest changes that it has seen succeed.
     rejections: dict[str, str] = {}  # Why Stead 0.4.0 has undone a spec, by the ID of its change.
+    uses_proxy: bool = False  # Whether a project has had a site here, and may be the last one.
     rebooted_at: float = 0.0  # The Unix time of its last reboot in a window.
     rebooted_from: str = ""  # The ID of the boot before that, until the host is healthy again.
 

@@ -1,6 +1,6 @@
 """Look after the data of all services, and publish what this host knows about it.
 
-The keeper follows every service of the fleet's declaration, also those of other hosts, and those
+The keeper follows every service of every owner's declaration, also those of other hosts, and those
 whose data this host still has. In an Auto Scaling group, which replaces hosts unasked, it also
 follows the services that no file declares. service_data.py handles each of them, and
 undeclared_guard.py the remaining services.
@@ -34,7 +34,8 @@ from supervisor.fleet.core.data_reports import (
     Migration,
 )
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
-from supervisor.fleet.core.document import pack, read_document
+from supervisor.fleet.core.document import Document, pack, read_document
+from supervisor.fleet.core.owner_lookup import choose_document, list_owners
 from supervisor.fleet.data.records import DataRecords
 from supervisor.fleet.data.restore_part import iter_restores
 from supervisor.fleet.data.ring_view import RingView
@@ -59,8 +60,7 @@ class DataKeeper(HostPart, DataGuard):
         self._records = DataRecords(host)
         self._services: dict[str, ServiceData] = {}
         self.undeclared = UndeclaredData()
-        self._declaration = Declaration()
-        self._retained_specs: dict[str, str] = {}
+        self._documents: dict[str, Document] = {}  # The last readable one of each owner.
         self._earlier_stores = find_earlier_stores(host.root)
         self._facts = build_stores_facts(self._earlier_stores, self._records.local)
         self._error_boundary = LoopErrorBoundary(host, "keeping the services' data")
@@ -73,20 +73,31 @@ class DataKeeper(HostPart, DataGuard):
     def facts(self) -> Mapping[str, bytes]:
         return self._facts
 
-    def read_declaration(self) -> Declaration:
-        with suppress(InputError):  # The converger reports an unreadable one.
-            view = FleetView(self._host, read_document(self._host.records))
-            self._declaration = undo_data_renames(view)
-            self._retained_specs = {
-                name: service.spec
-                for change in view.content.changes
-                for name, service in change.retained_services.items()
-            }
-        return self._declaration
+    def _read_documents(self) -> list[Document]:
+        """Return the owners' documents. The converger reports an unreadable one."""
+        for owner in {*list_owners(self._host.records), *self._documents}:
+            with suppress(InputError):
+                self._documents[owner] = read_document(self._host.records, owner)
+        return [self._documents[owner] for owner in sorted(self._documents)]
+
+    def _declare(self, document: Document) -> Declaration:
+        return undo_data_renames(FleetView(self._host, document))
+
+    def list_declarations(self) -> list[Declaration]:
+        return list(map(self._declare, self._read_documents()))
+
+    def read_declaration(self, name: str) -> Declaration:
+        """Return the declaration of a service's owner."""
+        return self._declare(choose_document(self._read_documents(), name))
 
     def read_view(self, name: str) -> RingView:
-        declaration = self.read_declaration()
-        return RingView(self._host, self._records, declaration, self._retained_specs, name)
+        document = choose_document(self._read_documents(), name)
+        retained_specs = {
+            name: service.spec
+            for change in document.content.changes
+            for name, service in change.retained_services.items()
+        }
+        return RingView(self._host, self._records, self._declare(document), retained_specs, name)
 
     def find(self, name: str) -> ServiceData:
         if name not in self._services:
@@ -101,12 +112,13 @@ class DataKeeper(HostPart, DataGuard):
         if service.name != service.spec.name or service.spec.run_once:
             return None  # An additional process stops and starts with its service.
         is_held = self._records.get(service.name).held is not None
-        is_declared = service.name in self.read_declaration().services
+        view = self.read_view(service.name)
+        is_declared = view.declared is not None
         if (
             is_held
             or is_declared
             or self.is_shared(service.name)
-            or service.name in self._retained_specs
+            or service.name in view.retained_specs
         ):
             return service.name
         return str(service.spec.service_group) if self._host.settings.auto_scaling else None
@@ -205,13 +217,13 @@ class DataKeeper(HostPart, DataGuard):
         return has_failed and any(iter_restores(self.read_view(name)))
 
     def uses_replication_login(self, name: str) -> bool:
-        declaration = self.read_declaration()
+        declaration = self.read_declaration(name)
         declared = declaration.services.get(name)
         is_replicated = declared is not None and declared.parse().topology is Topology.LEADER
         return is_replicated or name in declaration.backups.services
 
     def must_stop_with_group(self, service: Service) -> bool:
-        data = self.read_declaration().data.get(service.name, DeclaredData())
+        data = self.read_declaration(service.name).data.get(service.name, DeclaredData())
         return data.must_replace(service.release)
 
     def list_transfers(self) -> list[str]:
@@ -236,13 +248,14 @@ class DataKeeper(HostPart, DataGuard):
             data.close()
 
     def _list_names(self) -> set[str]:
-        declaration = self.read_declaration()
         local = self._records.local
         names = {name for name, data in local.items() if data.held is not None or data.must_switch}
         names.update(filter(self.is_shared, local))
         names.update(filter(None, map(self.find_name, self._host.services.values())))
-        names.update(data.source for data in declaration.data.values() if data.source)
-        return names.union(declaration.services)
+        for declaration in self.list_declarations():
+            names.update(data.source for data in declaration.data.values() if data.source)
+            names.update(declaration.services)
+        return names
 
     def step(self) -> float:
         """Act once for each service, and return the monotonic time of the next step."""
@@ -251,7 +264,8 @@ class DataKeeper(HostPart, DataGuard):
         for name in self._services.keys() - names:
             self._services.pop(name).close()
             self._update_report(name, DataReport())
-            if self._declaration.services:  # A service that has left the file may return anew.
+            # A service that has left its file may return anew.
+            if any(declaration.services for declaration in self.list_declarations()):
                 self._records.save(name, known=None, staged="", has_begun_move=False)
         for name in sorted(names):
             with self._error_boundary.guard(name):
@@ -279,10 +293,12 @@ class DataKeeper(HostPart, DataGuard):
             reports[name] = report
             self._facts[FACT_PREFIX + name] = pack(report)
 
-    def list_statuses(self) -> list[DataStatus]:
-        """Describe the declared services that have data or are backed up."""
-        declaration = self.read_declaration()
-        statuses = (self.build_status(name) for name in sorted(declaration.services))
+    def list_statuses(self, owner: str) -> list[DataStatus]:
+        """Describe an owner's services that have data or are backed up."""
+        declarations = (item for item in self.list_declarations() if item.owner == owner)
+        statuses = (
+            self.build_status(name) for item in declarations for name in sorted(item.services)
+        )
         return [status for status in statuses if status.has_data or status.place]
 
     def build_status(self, name: str) -> DataStatus:

@@ -31,6 +31,7 @@ from supervisor.fleet.core.data_reports import (
     choose_next_number,
     format_return_token,
 )
+from supervisor.fleet.core.owner_lookup import iter_documents
 from supervisor.fleet.core.restore_rules import ChangeStanding, Hold, PartAction, PartSituation
 from supervisor.fleet.data.client_pause import ClientPause
 from supervisor.fleet.data.ring_view import RingView
@@ -46,10 +47,12 @@ BACKUP_DELAY_MAX_S: Final = 600.0
 
 def list_restore_changes(host: Host) -> list[tuple[Change, ChangeProgress]]:
     """Return each change that has a restore, with the progress of its present round."""
-    view = fleet_view.read_view(host)
-    if not any(change.restore for change in view.content.changes):
-        return []  # This spares each start of a service the states of all steps.
-    pairs = zip(view.content.changes, view.changes, strict=True)
+    pairs: list[tuple[Change, ChangeProgress]] = []
+    for document in iter_documents(host.records):
+        changes = document.content.changes
+        # This condition spares each start of a service the states of all steps.
+        if any(change.restore for change in changes):
+            pairs += zip(changes, fleet_view.FleetView(host, document).changes, strict=True)
     return [(change, progress) for change, progress in pairs if change.restore]
 
 

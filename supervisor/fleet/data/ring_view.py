@@ -208,7 +208,8 @@ class RingView:
         """Return whether a host is meant to run the service. Without a file, every host is."""
         if self.declared is None:
             return "." in self.name
-        report = host_reports.read_report(self.host.records, bytes.fromhex(member_id))
+        owner = self.declaration.owner
+        report = host_reports.read_report(self.host.records, bytes.fromhex(member_id), owner)
         roles = self.declaration.list_roles(member_id, report.claimed_roles if report else ())
         return not set(roles).isdisjoint(self.declared.roles)
 

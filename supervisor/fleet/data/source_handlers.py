@@ -78,12 +78,13 @@ ABANDONED_AFTER_S: Final = DAY_S  # A killed command leaves its transfer behind.
 LOCK_POLL_S: Final = 0.5
 
 
-def read_own_access(host: Host, place: str | None = None) -> str:
-    """Return this host's access to its fleet's location, which must be `place` if that is given."""
-    backups = host.parts[DataKeeper].read_declaration().backups
-    for service in backups.services if place in (None, backups.place) else ():
-        with suppress(UnavailableError):
-            return read_location(host, backups, service).access
+def read_own_access(host: Host, place: str) -> str:
+    """Return this host's access to the backup location of one of the owners."""
+    declared = (item.backups for item in host.parts[DataKeeper].list_declarations())
+    for backups in (backups for backups in declared if backups.place == place):
+        for service in backups.services:
+            with suppress(UnavailableError):
+                return read_location(host, backups, service).access
     raise NotFoundError(host.sys.hostname, f"has no access to {place or 'a backup location'}")
 
 
@@ -92,21 +93,21 @@ def complete_source(host: Host, source: BackupSource) -> BackupSource:
     validate_service_name(source.service)
     if source.transfer or source.place == HOST_PLACE:
         return source
-    backups = host.parts[DataKeeper].read_declaration().backups
+    backups = host.parts[DataKeeper].read_declaration(source.service).backups
     if not source.key:
         if source.place != backups.place or source.service not in backups.services:
             cause = f"cannot be read on {host.sys.hostname}"
             raise UnavailableError(f"the backup key of {source.service}", cause)
         source = replace(source, key=read_location(host, backups, source.service).key)
     if BackupPlace.parse(source.place).kind != "folder" and not source.access:
-        source = replace(source, access=read_own_access(host))
+        source = replace(source, access=read_own_access(host, backups.place))
     return source
 
 
 @handler()
 async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> SourceContents:
     source, name = request.source, validate_service_name(request.source.service)
-    own_place = host.parts[DataKeeper].read_declaration().backups.place
+    own_place = host.parts[DataKeeper].read_declaration(name).backups.place
     if not request.is_privileged and (source.place not in (HOST_PLACE, own_place) or source.access):
         raise DeniedError(source.place, "is another location, which only administrators may read")
     address = locate_repository(host.root, source)

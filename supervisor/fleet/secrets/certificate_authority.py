@@ -15,7 +15,7 @@ as a secret under a new `version`, which nothing uses yet. Once all rollouts of 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from steadlib.errors import DeniedError, InputError, TrustError
@@ -25,7 +25,8 @@ from supervisor.certificates import staging
 from supervisor.certificates.core import documents
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.document import Document
+from supervisor.fleet.core.document import Document, build_empty_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.messages import APPLY_AGAIN
 from supervisor.fleet.secrets.write_turns import Turns
@@ -82,18 +83,28 @@ def _list_writers(view: FleetView, readers: Collection[sealed.PublicKey]) -> set
     return reachable.intersection(member_id(key).hex() for key in permitted)
 
 
+def _find_staging_document(published: Sequence[Document], version: int) -> Document:
+    """Return the document of the owner that has staged a version, or else any."""
+    for document in published:
+        staged = document.content.declaration.staged_authority
+        if staged is not None and staged.version == version:
+            return document
+    return published[0] if published else build_empty_document(FLEET_FILE)
+
+
 class AuthoritySwitcher:
     """One host's part in the switch, and in the deletion of staged CAs."""
 
     def __init__(self, host: Host) -> None:
         self._host, self._turns = host, Turns(host)
 
-    async def step(self, document: Document) -> bool:
+    async def step(self, published: Sequence[Document]) -> bool:
         """Do what is due in this host's turn, and return whether to check again soon."""
         self._turns.begin_check()
-        staged, is_waiting = document.content.declaration.staged_authority, False
+        is_waiting = False
         for version, secrets in staging.list_versions(self._host, PROXY_GROUP).items():
-            view = FleetView(self._host, document)
+            view = FleetView(self._host, _find_staging_document(published, version))
+            staged = view.declaration.staged_authority
             staged_account = secrets.get(documents.name_staged_secret(version))
             if staged is not None and version == staged.version and staged_account is not None:
                 is_waiting |= await self._follow(view, version, staged_account)

@@ -29,7 +29,8 @@ from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet import role_key
-from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.backup_rules import get_reading_service
+from supervisor.fleet.core.owner_lookup import find_declaration
 from supervisor.fleet.secrets.facts import list_excluded, list_obsolete
 from supervisor.fleet.secrets.messages import (
     AwaitReaders,
@@ -70,7 +71,7 @@ async def store_secret(host: Host, request: StoreFleetSecret, _: ProgressCallbac
     await config_secret.store_value(host, replace(request, body=secret.encode_body()))
     if host.records.is_locked and split_name(key)[1]:  # Hosts could not sign the deletions.
         with suppress(InputError):
-            declaration = read_document(host.records).content.declaration
+            declaration = find_declaration(host.records, get_reading_service(group))
             for name in list_obsolete(host, group, declaration):
                 await config_secret.remove_secret(host, group, name, format_author(host, request))
 

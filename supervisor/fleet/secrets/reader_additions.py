@@ -8,24 +8,24 @@ that both name. The consent covers only what existed when it was given: the valu
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from steadlib.errors import ConflictError
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.host import Host
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.secrets.reader_consents import Consent
-from supervisor.fleet.secrets.rules import list_hosts_with_roles
+from supervisor.fleet.secrets.rules import list_entitled_hosts
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.secrets import removed_readers, sealed
 from supervisor.model.secrets.restrictions import may_read
 from supervisor.ring.admission.secret_permits import find_terminated_readers
 
 
-async def add_readers(host: Host, consent: Consent, declaration: Declaration) -> None:
-    """Carry out the part of a consent that the declaration confirms. This can be repeated."""
+async def add_readers(host: Host, consent: Consent, declarations: Iterable[Declaration]) -> None:
+    """Carry out the part of a consent that a declaration confirms. This can be repeated."""
     group = consent.group
-    entitled = list_hosts_with_roles(declaration, declaration.reader_roles.get(group, ()))
+    entitled = list_entitled_hosts(declarations, group)
     confirmed = [key for key in consent.public_keys if member_id(key).hex() in entitled]
     if not confirmed:
         return

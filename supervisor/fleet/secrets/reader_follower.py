@@ -17,12 +17,12 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from steadlib.errors import InputError, SteadError, with_next
+from steadlib.errors import SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owner_lookup import iter_documents
 from supervisor.fleet.secrets.certificate_authority import AuthoritySwitcher
 from supervisor.fleet.secrets.reader_additions import add_readers
 from supervisor.fleet.secrets.reader_consents import Consent, ConsentFile
@@ -64,23 +64,21 @@ class ReaderFollower(HostPart):
     async def _step(self) -> bool:
         """Do what is possible now, and return whether to check again soon."""
         host = self._host
-        try:
-            document = read_document(host.records)
-        except InputError:
-            return False  # The converger reports an unreadable declaration.
+        documents = list(iter_documents(host.records))
+        declarations = [document.content.declaration for document in documents]
         for consent in self._list_valid_consents():
             try:
-                await add_readers(host, consent, document.content.declaration)
+                await add_readers(host, consent, declarations)
             except SteadError as error:
                 self._log_error(consent.group, error)
         is_waiting = False
         try:
-            is_waiting = await self._switcher.step(document)
+            is_waiting = await self._switcher.step(documents)
         except SteadError as error:
             self._log_error(PROXY_GROUP, error, "the certificate authority")
         try:
             self._file.save(self._list_valid_consents())
-            is_waiting |= await self._removals.step(document)
+            is_waiting |= await self._removals.step(documents)
         except SteadError as error:
             self._log_error("fleet", error)
         return is_waiting

@@ -15,14 +15,17 @@ role, whose access depends on rules and keys that are not in the declaration.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from supervisor.api.commands.configuration import config_secret
 from supervisor.api.host import Host
 from supervisor.certificates.core.documents import find_staged_version
-from supervisor.fleet.converger import Converger
 from supervisor.fleet.core import host_reports
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Document
+from supervisor.fleet.core.owner_lookup import iter_documents, list_other_declarations
 from supervisor.fleet.core.status_types import FleetHost
+from supervisor.fleet.fleet_view import FleetView
 from supervisor.fleet.secrets import facts, rules
 from supervisor.fleet.secrets.rules import Departure, GroupReaders
 from supervisor.fleet.secrets.write_turns import Turns
@@ -43,14 +46,20 @@ class Removals:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._turns = Turns(host)
-        # A cache: a group had no leaving readers with this revision and these stored secrets.
-        self._settled_records: dict[str, object] = {}
+        # A cache: an owner's group had no leaving readers with these revisions and secrets.
+        self._settled_records: dict[tuple[str, str], object] = {}
 
-    async def step(self, document: Document) -> bool:
+    async def step(self, documents: Iterable[Document]) -> bool:
         """Carry out the due removals, and return whether more may become due soon."""
-        host, declaration = self._host, document.content.declaration
         self._turns.begin_check()
-        if host.records.is_locked or host.parts[Converger].has_pending_change:
+        is_waiting = False
+        for document in documents:
+            is_waiting |= await self._follow(document)
+        return is_waiting
+
+    async def _follow(self, document: Document) -> bool:
+        host, declaration = self._host, document.content.declaration
+        if host.records.is_locked or FleetView(host, document).has_pending_change:
             return False
         is_waiting = await self._stop_alerts(document)
         own_roles = declaration.list_roles(host.sys.member_id)
@@ -84,12 +93,13 @@ class Removals:
         """Record a group's due removals in this host's turn. Return whether to check again."""
         host, declaration = self._host, document.content.declaration
         keys = host.records.keys(sealed.make_secret_prefix(group))
-        records = (document.content.id, [host.records.get(key) for key in keys])
-        if not keys or self._settled_records.get(group) == records:
+        revisions = [item.content.id for item in iter_documents(host.records)]
+        records = (revisions, [host.records.get(key) for key in keys])
+        if not keys or self._settled_records.get((document.owner, group)) == records:
             return False
         readers = read_group(host, group, declaration)
         if not rules.list_leaving(readers, declaration):
-            self._settled_records[group] = records
+            self._settled_records[document.owner, group] = records
             return False
         hosts = self._list_hosts(document)
         departures = rules.judge_departures(readers, declaration, hosts)
@@ -153,10 +163,11 @@ def read_group(host: Host, group: str, declaration: Declaration) -> GroupReaders
         for key, secret in facts.inspect_secrets(host, ServiceGroup.parse(group)).items()
         if secret.is_used or _is_declared_certificate(key, declaration) or key in declared
     }
+    declarations = [declaration, *list_other_declarations(host.records, declaration.owner)]
     return GroupReaders(
         group=group,
         secrets=secrets,
-        entitled=rules.list_hosts_with_roles(declaration, declaration.reader_roles[group]),
+        entitled=rules.list_entitled_hosts(declarations, group),
         excluded=frozenset(facts.list_excluded(host, group)),
         members=frozenset(member.sys.member_id for member in host.census.members(group)),
     )

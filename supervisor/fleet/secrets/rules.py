@@ -62,6 +62,13 @@ def list_hosts_with_roles(declaration: Declaration, roles: Collection[str]) -> f
     )
 
 
+def list_entitled_hosts(declarations: Iterable[Declaration], group: str) -> frozenset[str]:
+    """Return the hosts that any owner wants as a group's readers. Several share the proxy's."""
+    return frozenset[str]().union(
+        *(list_hosts_with_roles(item, item.reader_roles.get(group, ())) for item in declarations)
+    )
+
+
 def list_leaving(readers: GroupReaders, declaration: Declaration) -> set[str]:
     managed = {host.member_id for host in declaration.hosts.values()}
     managed.update(declaration.former_hosts)

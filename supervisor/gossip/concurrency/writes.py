@@ -31,7 +31,7 @@ from supervisor.gossip.records.records import Records, content_hash
 
 # The documents other than sets that operators change. Only hosts write the remaining ones.
 VALUE_KEYS: Final = re.compile(
-    r"ring/(join-rules|fleet|freeze|restore|next/.+)"
+    r"ring/(join-rules|fleet|freeze|restore|next/.+|project/.+)"
     r"|group/[^/]+/(config|change|freeze|lease|electorate|secret-rules|certificates"
     r"|(file|secret|certificate)/.+)"
 )

@@ -251,6 +251,7 @@ class Records:
         self._buckets: dict[int, dict[bytes, RecordSlot]] = {}
         self._member_records: dict[MemberId, _MemberRecords] = {}
         self._document_key_set: dict[str, None] = {}  # The keys that are not bound to a member.
+        self._ring_key_set: dict[str, None] = {}  # Those of them that belong to no group.
         self._conflict_keys: set[str] = set()  # The keys of the live conflict records.
         self._displaced: list[Record] = []  # The documents that are no longer current.
         # Pairs of a displaced document and the deletion whose lineage has not arrived.
@@ -310,6 +311,8 @@ class Records:
         ) or DEPARTED_KEY_PREFIX.startswith(prefix)
         only_documents = prefix.startswith(("group/", "ring/")) and not may_match_departures
         candidates: Iterable[str] = self._document_key_set if only_documents else self._slots
+        if only_documents and prefix.startswith("ring/"):
+            candidates = self._ring_key_set
         if member is not None:
             candidates = self._member_records[member].keys if member in self._member_records else ()
         return sorted(
@@ -536,9 +539,12 @@ class Records:
         index = self._document_key_set if member is None else self._member_records[member].keys
         if new is None:
             del self._slots[key], self._buckets[bucket][slot.key_hash], index[key]
+            self._ring_key_set.pop(key, None)
         else:
             self._slots[key] = self._buckets.setdefault(bucket, {})[slot.key_hash] = new
             index[key] = None
+            if member is None and key.startswith("ring/"):
+                self._ring_key_set[key] = None
         if member is not None and not index:
             del self._member_records[member]
 

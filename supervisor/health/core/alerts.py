@@ -13,7 +13,7 @@ reported together.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -55,6 +55,17 @@ class Additions(Struct, frozen=True, kw_only=True):
             else symptom
             for symptom in everything
         ]
+
+
+def combine(verdicts: Iterable[Additions]) -> Additions:
+    """Return the additions of several owners, which may have seen the same failure."""
+    parts = list(verdicts)
+    symptoms = {symptom.key: symptom for part in parts for symptom in part.symptoms}
+    return Additions(
+        symptoms=list(symptoms.values()),
+        cause_keys={key: cause for part in parts for key, cause in part.cause_keys.items()},
+        dismissed_keys=frozenset[str]().union(*(part.dismissed_keys for part in parts)),
+    )
 
 
 def find_additions(

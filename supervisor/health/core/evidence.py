@@ -75,6 +75,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     """What a host knows about the fleet's condition at the Unix time `now`.
 
     Attributes:
+        other_groups: The groups in the census that concern only other owners.
         group_findings: How groups and changes differ from the declaration.
         reports: The reports on the present revision, by member ID.
         changed_at: The Unix time of each service's last change.
@@ -86,6 +87,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     declaration: Declaration
     hosts: Sequence[FleetHost]
     census: Census
+    other_groups: frozenset[str] = frozenset()
     now: float = 0.0
     symptoms: Sequence[Symptom] = ()
     group_findings: Sequence[Finding] = ()

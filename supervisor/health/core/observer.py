@@ -253,7 +253,7 @@ class Observer:
 
     def _observe_members(self) -> Iterator[Observation]:
         census = self._evidence.census
-        for group in census.groups:
+        for group in (name for name in census.groups if name not in self._evidence.other_groups):
             for member in filter(is_broken, census.reachable_members(group)):
                 if (host := self._hosts.get(member.sys.member_id)) is None:
                     continue

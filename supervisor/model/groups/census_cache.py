@@ -85,10 +85,13 @@ class CensusCache:
         self._screen: MembershipPort | None = None
         self._retired: frozenset[MemberId] = frozenset()
 
-    def set_retired(self, hosts: frozenset[MemberId]) -> None:
-        """Omit these hosts while they are unreachable, because they cannot unload anything."""
+    def set_retired(self, hosts: frozenset[MemberId]) -> bool:
+        """Omit these hosts while they are unreachable, and return whether they are other ones."""
+        if hosts == self._retired:
+            return False
         self._retired = hosts
         self._health_change_reader = ChangeReader[MemberId]()  # This examines all hosts again.
+        return True
 
     def refresh(
         self,

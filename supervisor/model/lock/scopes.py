@@ -16,7 +16,8 @@ from supervisor.model.lock.operator_list import WHOLE_RING
 PERMIT_PREFIX: Final = "permit/"
 WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
-FLEET_KEY: Final = "ring/fleet"
+FLEET_KEY: Final = "ring/fleet"  # The declaration of the fleet file.
+PROJECT_PREFIX: Final = "ring/project/"  # That of a project's environment follows this.
 CONFIG: Final = ("config", "change")
 SECRETS: Final = ("secret/*", "removed-readers/*")
 CERTIFICATES: Final = ("certificates", "certificate/*", "secret/certificate*", "removed-readers/*")
@@ -49,7 +50,7 @@ RING_SCOPES: Final[Mapping[str, tuple[str, ...]]] = {
     "deploy restore": ("ring/restore", "group/*/config", "group/*/change"),
     **{f"incident {verb}": ("ring/incident-rules",) for verb in ("rules", "silence", "unsilence")},
     "fleet publish": (
-        *(FLEET_KEY, f"{PERMIT_PREFIX}*"),
+        f"{PERMIT_PREFIX}*",
         *("group/*/permits/*", "group/*/config", "group/*/change"),
     ),
     "ring depart": ("ring/departed/*", WITHDRAWN_PERMITS),
@@ -72,11 +73,20 @@ OPERATE_KEYS: Final = re.compile(
 JOB_PREFIX: Final = "ring/job/"
 
 
+def get_declaration_key(owner: str) -> str:
+    """Return the key of a project's declaration, or that of the fleet file's for the owner ""."""
+    return PROJECT_PREFIX + owner if owner else FLEET_KEY
+
+
+def is_declaration_key(key: str) -> bool:
+    return key == FLEET_KEY or key.startswith(PROJECT_PREFIX)
+
+
 def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     """Return the patterns of the keys that a request may write."""
     command = str(request.get("command"))
-    if command == "data restore together" and request.get("publication"):
-        command = "fleet publish"
+    if command == "data restore together" and isinstance(inner := request.get("publication"), dict):
+        command, request = "fleet publish", inner
     changes_readers = any(request.get(name) for name in ("add", "remove", "forget"))
     if command == "config secret-readers" and not changes_readers and request.get("rules") is None:
         return ()
@@ -85,6 +95,8 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
         return ()
     if group := get_request_group(request):
         return (*(f"group/{group}/{name}" for name in GROUP_SCOPES[command]), DELETIONS)
+    if command == "fleet publish":
+        return (_get_published_key(request), *RING_SCOPES[command], DELETIONS)
     if command in RING_SCOPES:
         return (*RING_SCOPES[command], DELETIONS)
     if command == "restore":
@@ -94,6 +106,14 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
         for group in _list_loaded_groups(request)
         for key in (f"{PERMIT_PREFIX}{group}", f"group/{group}/permits/*")
     )
+
+
+def _get_published_key(request: Mapping[str, object]) -> str:
+    match request:
+        case {"declaration": {"owner": str(owner)}}:
+            return get_declaration_key(owner)
+        case _:
+            return FLEET_KEY
 
 
 def get_request_group(request: Mapping[str, object]) -> str:

@@ -145,8 +145,8 @@ class Prover:
 
     def approve_permits(self, signer: Signer) -> dict[str, Approval]:
         """Return the permits that a grant gives this host, by group."""
-        if scopes.FLEET_KEY in signer.grant.scope:  # The declaration names the permitted hosts.
-            return {}
+        if any(map(scopes.is_declaration_key, signer.grant.scope)):
+            return {}  # The declaration names the permitted hosts.
         public_key = self._get_identity().public_key
         return {
             scopes.get_key_group(key): signer.approve(

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, fleet, plan
 from tests.support.sim.fleet.locked_ring import lock, people
@@ -17,7 +18,7 @@ FILE = 'hosts = { h1 = ["web"] }\nservice.web = { ident = "t/web", roles = ["web
 
 def assert_announced_once(fleet, text, line):
     def read_revision():
-        return read_document(fleet.hosts[0].internals.records).revision
+        return read_document(fleet.hosts[0].internals.records, FLEET_FILE).revision
 
     before = read_revision()
     assert line in apply(fleet, text, "--yes").stdout

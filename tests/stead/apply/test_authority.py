@@ -14,6 +14,7 @@ from supervisor.certificates.core import documents
 from supervisor.certificates.core.order_messages import OrderEvent, OrderFailure
 from supervisor.fleet import publisher
 from supervisor.fleet.core.document import FORMAT, UNVERSIONED_FORMAT, read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.secrets import certificate_authority
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
@@ -110,7 +111,7 @@ def site(tmp_path, monkeypatch, people, request):
 
 
 def read_format(site):
-    return read_document(site.host.internals.records).format
+    return read_document(site.host.internals.records, FLEET_FILE).format
 
 
 @with_and_without_lock

@@ -9,6 +9,7 @@ from stead.apply.options import ApplyOptions
 from stead.cli.fleet.rollback import list_earlier_secrets
 from steadlib.errors import ConflictError, ServiceError
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.step_drafts import StepPreparation
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
@@ -246,7 +247,7 @@ def test_a_rollback_returns_to_the_earlier_password(shop, monkeypatch, is_finish
     shop.apply(shop.rotate, *(() if is_finished else ("--wait=0",)))
     if not is_finished:
         shop.until_overlapping()
-    history = read_document(fleet.hosts[0].internals.records).history
+    history = read_document(fleet.hosts[0].internals.records, FLEET_FILE).history
     earlier = list_earlier_secrets(history, history[-2])
 
     monkeypatch.setattr(

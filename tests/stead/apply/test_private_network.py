@@ -4,6 +4,7 @@ import pytest
 
 from hart.image.host_names import render_bind_address
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT, read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.template_rendering.rendering import get_proxy_routes
 from tests.support.sim.fleet.commands import run
@@ -170,7 +171,7 @@ def test_a_network_that_lists_its_groups_stays_until_it_is_turned_off(fleet, mon
         patch.setattr(SimulatedLogins, "link", lambda self, hosts: link(self, hosts, groups))
         patch.setattr("stead.plan.implied.complete.choose_addresses", lambda file, *_, **__: file)
         apply(fleet, write_file(is_private=True), "--yes")
-    assert read_document(fleet.hosts[0].internals.records).format == UNVERSIONED_FORMAT
+    assert read_document(fleet.hosts[0].internals.records, FLEET_FILE).format == UNVERSIONED_FORMAT
     assert list_tunnel_members(fleet.hosts[0]) == ALL_MEMBERS
     apply(fleet, write_file(is_private=True), "--dry-run")
 

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from stead.apply.target import Target
 from stead.plan.host_setup import HostSetup
 from supervisor.fleet.core.entrances import Entrances
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import read_view
 from supervisor.health import fleet_status, port_checks
-from supervisor.health.check_scheduler import Checker
+from supervisor.health.check_scheduler import Checkers
 from supervisor.health.core.evidence import CheckReport
 from supervisor.health.port_checks import Listeners
 from tests.support.sim.fleet import failures
@@ -232,7 +233,7 @@ def test_the_port_of_a_load_balancer_may_be_closed_to_others(fleet):
 
 def report_like_the_last_release(host, monkeypatch):
     """Stead 0.5.0 reports only failures, and does not know which ports are used for UDP."""
-    checker = host.internals.parts[Checker]
+    checker = host.internals.parts[Checkers].get(FLEET_FILE)
     monkeypatch.setattr(checker, "_run_checks", AsyncMock(return_value=CheckReport()))
     host.fleet.wait(20)
 
@@ -268,10 +269,12 @@ def respond_like_the_last_release(fleet, monkeypatch):
     """That release has no requirements, and does not wait for a route that is on its way."""
 
     async def check_status(host, *_):
-        reply = await fleet_status.build_status(read_view(host), await collect(read_view(host)))
+        reply = await fleet_status.build_status(
+            read_view(host, FLEET_FILE), await collect(read_view(host, FLEET_FILE))
+        )
         return replace(reply, requirements=[], entrances=Entrances())
 
-    collect = fleet.hosts[0].internals.parts[Checker].collect
+    collect = fleet.hosts[0].internals.parts[Checkers].get(FLEET_FILE).collect
     monkeypatch.setattr(fleet_status, "check_status", check_status)
 
 

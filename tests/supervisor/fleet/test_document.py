@@ -19,7 +19,6 @@ from supervisor.fleet.core.declaration import (
 )
 from supervisor.fleet.core.declaration_validation import validate
 from supervisor.fleet.core.document import (
-    NO_DOCUMENT,
     Content,
     Document,
     FormerGroup,
@@ -30,6 +29,7 @@ from supervisor.fleet.core.document_format_1 import (
     SpecChange,
     has_same_first_fields,
 )
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import FleetRevision
 from supervisor.model.groups.config import ConfigId
 from supervisor.model.lock.scopes import FLEET_KEY
@@ -82,7 +82,7 @@ def test_a_thousand_hosts_fit_and_the_size_is_limited():
     def encode(count):
         rng = Random(1)
         hosts = {f"h{n}": DeclaredHost(("web",), rng.randbytes(16).hex()) for n in range(count)}
-        content = revise(NO_DOCUMENT, Declaration(hosts=hosts), 1)
+        content = revise(Document(), Declaration(hosts=hosts), 1)
         return document.encode_document(content, by="", at=0, summary="")
 
     assert encode(1000)
@@ -97,7 +97,7 @@ def test_corrupt_and_oversized_content_is_refused(data):
 
 
 def test_the_ancestry_begins_with_the_newest_revision():
-    first = revise(NO_DOCUMENT, declare(drain=1), 1)
+    first = revise(Document(), declare(drain=1), 1)
     second = revise(Document(1, first), declare(drain=2), 2)
     third = revise(Document(2, second), declare(drain=3), 3)
     assert third.ancestry == (third.id, second.id, first.id)
@@ -110,9 +110,9 @@ def test_the_history_names_the_services_that_each_revision_has_changed():
         declaration = Declaration(
             services={name: declare_service(name) for name in names}, hosts=hosts
         )
-        content = revise(document.read_document(records), declaration, revision)
+        content = revise(document.read_document(records, FLEET_FILE), declaration, revision)
         put(records, FLEET_KEY, document.encode_document(content, by="ann", at=1.0, summary="why"))
-    assert document.read_document(records).history == (
+    assert document.read_document(records, FLEET_FILE).history == (
         FleetRevision(revision=1, by="ann", at=1.0, summary="why", services=["db", "web"]),
         FleetRevision(revision=2, by="ann", at=1.0, summary="why", services=["cache", "db"]),
     )
@@ -162,18 +162,18 @@ def test_an_unreadable_document_is_explained_until_it_is_deleted(body, has_advic
     records = make_record_store()
     put(records, FLEET_KEY, body)
     with raises_explained("format", has_advice=has_advice):
-        document.read_document(records)
+        document.read_document(records, FLEET_FILE)
     put(records, FLEET_KEY, None)
-    assert document.read_document(records) == Document(2)
+    assert document.read_document(records, FLEET_FILE) == Document(2)
 
 
 def test_a_published_revision_is_read_back():
     records, content = (
         make_record_store(),
-        replace(revise(NO_DOCUMENT, declare(), 1), changes=(CHANGE,)),
+        replace(revise(Document(), declare(), 1), changes=(CHANGE,)),
     )
     put(records, FLEET_KEY, document.encode_document(content, by="ann", at=1.0, summary=""))
-    stored = document.read_document(records)
+    stored = document.read_document(records, FLEET_FILE)
     assert (stored.revision, stored.format, stored.content) == (1, 2, content)
 
 
@@ -189,7 +189,7 @@ def test_format_1_is_read_with_its_rejections_and_with_unknown_scopes():
     )
     records = make_record_store()
     put(records, FLEET_KEY, encode_body(1, first))
-    stored = document.read_document(records)
+    stored = document.read_document(records, FLEET_FILE)
     scopes = {
         "web.default": ConfigScope(has_table=None),
         "db.default": ConfigScope(has_table=None, secret_keys=("password",)),
@@ -214,7 +214,7 @@ def test_only_what_format_1_stores_makes_its_declaration_differ(declaration, is_
 
 
 def test_a_revision_inherits_the_recent_history_but_no_changes():
-    first = replace(revise(NO_DOCUMENT, declare(), 1), changes=(CHANGE,))
+    first = replace(revise(Document(), declare(), 1), changes=(CHANGE,))
     history = tuple(range(document.HISTORY_KEPT))
     declaration = Declaration(services=declare().services, config_versions={"web.default": 1})
     second = revise(Document(1, first, history), declaration, 2)
@@ -224,7 +224,7 @@ def test_a_revision_inherits_the_recent_history_but_no_changes():
 
 
 def test_concurrent_revisions_have_different_ids():
-    first = revise(NO_DOCUMENT, declare(), 1)
+    first = revise(Document(), declare(), 1)
     parents = [Content(), first, revise(Document(1, first), declare(drain=9), 2)]
     ids = {
         revise(Document(2, parent), declare(drain=drain), 3).id
@@ -240,7 +240,7 @@ def test_a_host_has_its_pinned_and_its_claimed_roles():
 
 
 def test_the_largest_content_that_can_be_published_can_be_read(monkeypatch):
-    content = revise(NO_DOCUMENT, declare(), 1)
+    content = revise(Document(), declare(), 1)
     size = len(zlib.decompress(document.pack(content)))
     monkeypatch.setattr(document, "UNPACKED_MAX", size)
     assert document.encode_document(content, by="", at=0, summary="")

@@ -16,6 +16,7 @@ from supervisor.fleet.core.host_reports import (
     read_obstacles,
     read_rejections,
 )
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import Convergence, FleetHost, FleetService
 from supervisor.gossip.keys.identity import announce
 from supervisor.gossip.membership.members import RingMember
@@ -151,4 +152,7 @@ def test_a_stored_rejection_needs_no_report_and_ends_with_format_1():
     ids=["readable", "damaged", "withdrawn"],
 )
 def test_only_readable_obstacles_count(body, obstacles):
-    assert read_obstacles(make_record_store([fact(ME, OBSTACLES_FACT, body)]), ME.id) == obstacles
+    assert (
+        read_obstacles(make_record_store([fact(ME, OBSTACLES_FACT, body)]), ME.id, FLEET_FILE)
+        == obstacles
+    )

@@ -75,14 +75,14 @@ def build_config_entries(group: str, documents: Iterable[ConfigDocument]) -> Ite
         )
 
 
-def build_fleet_entries(history: Iterable[FleetRevision]) -> Iterator[Entry]:
+def build_fleet_entries(subject: str, history: Iterable[FleetRevision]) -> Iterator[Entry]:
     for revision in history:
         yield Entry(
             at=revision.at,
             kind=str(EntryKind.CONFIGURATION),
-            text=with_reason(f"fleet revision {revision.revision} published", revision.summary),
+            text=with_reason(f"{subject} revision {revision.revision} published", revision.summary),
             by=revision.by,
-            id=f"fleet {revision.revision} {revision.at}",
+            id=f"{subject} {revision.revision} {revision.at}",
         )
 
 

@@ -51,7 +51,7 @@ def list_ids(hosts):
 def test_linking_keeps_the_groups_that_use_the_tunnel_and_adds_none(ring, has_users):
     first, second, _ = ring.hosts
     connect(ring).link(NetworkPlan(joining=list_ids(ring.hosts)))
-    assert first.network.fleet_users == list_ids(ring.hosts)
+    assert first.network.linked_hosts == list_ids(ring.hosts)
     assert first.resolve(GROUP, second) == second.ring_ip
     # This is how Stead 0.5.0 has stored a network, or has left one that it was turning off.
     stored = ring.configs[NETWORK_GROUP]
@@ -85,7 +85,7 @@ def test_the_tunnels_stay_while_a_client_has_yet_to_restart(ring, monkeypatch):
         )
         with pytest.raises(ServiceError):
             connect(ring).unlink(plan)
-    assert host.network.fleet_users == plan.leaving
+    assert host.network.linked_hosts == plan.leaving
 
     connect(ring).unlink(plan)
 

@@ -10,6 +10,7 @@ from unittest.mock import patch
 from supervisor.fleet.core.apply_outcome import Kind
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.storage.spec_store import SpecDir
 from tests.support.sim.fleet.checkers import CONVERGENCE_POLL_S, CONVERGENCE_S, Rule, ViolationError
 from tests.support.sim.fleet.declarations import FATAL_INTERVAL_S, read_interval, read_state
@@ -59,7 +60,7 @@ class DeclarationChecker:
         return patch.object(SpecDir, "remove", check_and_remove)
 
     def get_current(self, host: FleetHost) -> Apply:
-        content = read_document(host.internals.records).content
+        content = read_document(host.internals.records, FLEET_FILE).content
         if content.id not in self._applies:
             parent = self._applies[b"".join(content.ancestry[1:2])]
             self._applies[content.id] = Apply(content.declaration, parent)

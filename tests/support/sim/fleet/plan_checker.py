@@ -16,6 +16,7 @@ from stead.plan.fleet_plan import FleetPlan
 from stead.plan.lines import PlanLine
 from supervisor.base.control.messages import Request
 from supervisor.client import sending
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import PublishFleet
 from supervisor.model.spec.spec import ServiceGroup
@@ -128,7 +129,7 @@ class PlanChecker:
         if not self._shown:
             self._fail(f"revision {revision} follows an empty plan")
         named = {word for line in self._shown for word in re.split(r"[ .,]", line.subject)}
-        for change in read_view(self._fleet.hosts[0].internals).content.changes:
+        for change in read_view(self._fleet.hosts[0].internals, FLEET_FILE).content.changes:
             for step in change.steps if change.revision == revision else ():
                 if ServiceGroup.parse(step.group).service not in named:
                     self._fail(f"revision {revision} changes {step.group}, which was not shown")

@@ -16,6 +16,7 @@ from stead.plan.network_plan import get_network, list_default_groups, read_confi
 from steadlib.files import write_atomic
 from supervisor.features.private_network import routes
 from supervisor.features.private_network.rules import STATUS_FILE, TunnelStatus
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.messages.config import ApplyConfig
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
 from tests.support.sim.fleet.commands import run
@@ -68,7 +69,7 @@ class SimulatedLogins:
             write_atomic(path, json.dumps({"public_key": host.name, "links": links}).encode())
             run(host, "svc", "load", PACKAGE, "--force")
         old = read_config(self._ring.fetch_state())
-        network = get_network(old)
+        network = get_network(old, FLEET_FILE)
         statuses = {member_id: TunnelStatus(member_id) for member_id in member_ids}
         new = network_rules.with_peers(old, FLEET_NETWORK, statuses)
         users, groups = {*network.users, *member_ids}, groups or list_default_groups(network)

@@ -1,0 +1,49 @@
+"""Name the owners that declare the services of one ring.
+
+An *owner* is the fleet file, or one environment of a project. Each has its own declaration, with
+its own revisions, changes and history, so an apply replaces and waits for only its owner's part.
+
+    ""              the fleet file
+    shop            the production environment of the project `shop`
+    shop.staging    its environment `staging`
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from steadlib.errors import FormatError
+
+FLEET_FILE: Final = ""
+PROJECT_OWNER: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}(\.[a-z0-9][a-z0-9_-]{0,39})?")
+# Each project costs every host of the ring a document, and each of its own hosts three facts.
+PROJECTS_MAX: Final = 64
+
+
+def is_owner(text: str) -> bool:
+    return text == FLEET_FILE or PROJECT_OWNER.fullmatch(text) is not None
+
+
+def validate_owner(owner: str) -> str:
+    if not is_owner(owner):
+        raise FormatError(f"owner {owner[:90]!r}", "is not a project or one of its environments")
+    return owner
+
+
+def describe_owner(owner: str) -> str:
+    """Return a phrase such as "the project shop (staging)"."""
+    if owner == FLEET_FILE:
+        return "the fleet file"
+    project, _, environment = owner.partition(".")
+    return f"the project {project} ({environment})" if environment else f"the project {project}"
+
+
+def describe_revision(owner: str, revision: int) -> str:
+    subject = "the fleet" if owner == FLEET_FILE else describe_owner(owner)
+    return f"revision {revision} of {subject}"
+
+
+def name_fact(fact: str, owner: str) -> str:
+    """Return the name under which a host publishes a fact about one owner's declaration."""
+    return fact if owner == FLEET_FILE else f"{fact}/{owner}"

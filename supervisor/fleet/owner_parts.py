@@ -1,0 +1,54 @@
+"""Run one instance of a host part for each owner, the fleet file or a project's environment.
+
+Each instance has its own task, so a slow depot or check of one owner delays no other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+
+from supervisor.api.host import Host
+from supervisor.base.condition import ChangeWatch
+from supervisor.base.part import HostPart
+from supervisor.fleet.core.owner_lookup import list_owners
+
+
+class OwnerParts[Part: HostPart](HostPart):
+    """The instances that `create` returns, by owner. An instance stays until the host stops."""
+
+    def __init__(self, host: Host, create: Callable[[str], Part]) -> None:
+        self._host, self._create = host, create
+        self._parts: dict[str, Part] = {}
+        self._add_new_owners()
+
+    def __iter__(self) -> Iterator[Part]:
+        return iter(list(self._parts.values()))
+
+    def _list_owners(self) -> list[str]:
+        return list_owners(self._host.records)
+
+    def _add_new_owners(self) -> None:
+        for owner in self._list_owners():
+            if owner not in self._parts:
+                self._parts[owner] = self._create(owner)
+
+    def get(self, owner: str) -> Part:
+        """Return an owner's instance. That of an owner without a declaration is not kept."""
+        if owner not in self._parts:
+            self._add_new_owners()
+        return self._parts.get(owner) or self._create(owner)
+
+    def facts(self) -> Mapping[str, bytes]:
+        return {name: body for part in self for name, body in part.facts().items()}
+
+    async def run(self) -> None:
+        changes, running = ChangeWatch(self._host.ring.documents_changed), set[str]()
+        async with asyncio.TaskGroup() as tasks:
+            while not self._host.shutdown_reason:
+                changes.consume_if_due()
+                self._add_new_owners()
+                for owner in sorted(self._parts.keys() - running):
+                    running.add(owner)
+                    tasks.create_task(self._parts[owner].run(), name=f"{self.name} {owner}".strip())
+                await changes.wait_until_due()

@@ -1,0 +1,225 @@
+"""Several owners, the fleet file and projects, share the hosts of a simulated ring."""
+
+import pytest
+
+from stead.apply import file_validation
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY
+from tests.support.sim.fleet import fleet_files
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.owners import is_healthy, list_problems, owned_by, read_state
+from tests.support.sim.fleet.service import CRASHES
+from tests.support.sim.fleet.sites import serving_sites
+
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+GOOD, BAD, NEWER = "t/web/1", "t/web/2", "t/web/3"
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with simulated_fleet(tmp_path) as fleet, serving_sites(fleet), assuming_isolation():
+        fleet.publish(GOOD)
+        fleet.publish(BAD, CRASHES)
+        fleet.publish(NEWER)
+        fleet.add_hosts(3)
+        fleet.wait(5)
+        yield fleet
+
+
+def build_file(name, ident=GOOD, *, hosts="h1 h2", domain=None, keys="", tables=""):
+    domain = f"{name}.example.org" if domain is None else domain
+    lines = ['[fleet]\ncertificates = "none"\nisolate = true\nprivate-network = false\n[hosts]']
+    lines += [f'{host} = ["web"]' for host in hosts.split()]
+    lines += [f'[service.{name}]\nident = "{ident}"\nroles = ["web"]']
+    lines += [f'domains = ["{domain}"]' if domain else "publish = []"]
+    lines += ['update.min_healthy_time = "2s"\nwarm_up = 1', keys, tables]
+    return "\n".join(lines)
+
+
+def apply(fleet, owner, text, *options, code=0):
+    with owned_by(owner):
+        return fleet_files.apply(fleet, text, "--yes", *options, code=code)
+
+
+def refuse(fleet, owner, text):
+    with owned_by(owner):
+        return " ".join(fleet_files.refuse(fleet, text, 6, "--yes").stderr.split())
+
+
+def list_processes(fleet, name):
+    return [item for item in fleet.processes if item.service == name]
+
+
+def list_running(fleet, name):
+    return [host.name for host in fleet.hosts if host.process(name) is not None]
+
+
+def read_versions(fleet, name):
+    processes = filter(None, (host.process(name) for host in fleet.hosts))
+    return {process.config["release"].rsplit("/", 1)[0] for process in processes}
+
+
+def read_rules(fleet, site):
+    return fleet.hosts[0].internals.services[WEB_SERVER].run.cfg.get("sites", {}).get(site, {})
+
+
+def test_an_apply_replaces_only_the_part_of_its_owner(fleet):
+    apply(fleet, FLEET_FILE, build_file("api"))
+    apply(fleet, "shop", build_file("shop", hosts="h2 h3"))
+    apply(fleet, "shop.staging", build_file("shop-staging", hosts="h2"))
+    untouched = {name: list_processes(fleet, name) for name in ("shop", "shop-staging", WEB_SERVER)}
+
+    apply(fleet, FLEET_FILE, build_file("admin", NEWER))
+
+    assert list_running(fleet, "api") == []
+    assert list_running(fleet, "admin") == ["h1", "h2"]
+    assert list_running(fleet, WEB_SERVER) == ["h1", "h2", "h3"]
+    assert {name: list_processes(fleet, name) for name in untouched} == untouched
+    for owner, revision in {FLEET_FILE: 2, "shop": 1, "shop.staging": 1}.items():
+        assert read_state(fleet.hosts[0], owner).revision == revision
+        assert list_problems(fleet.hosts[0], owner) == []
+
+
+@pytest.mark.parametrize("other", [FLEET_FILE, "blog"])
+@pytest.mark.parametrize("obstacle", ["failed", "frozen"])
+def test_a_failed_or_frozen_change_does_not_hold_up_another_owner(fleet, other, obstacle):
+    apply(fleet, "shop", build_file("shop"))
+    apply(fleet, other, build_file("blog"))
+    if obstacle == "frozen":
+        run(fleet.hosts[0], "rollout", "freeze", "blog.default")
+    apply(fleet, other, build_file("blog", BAD), "--wait", "0")
+
+    apply(fleet, "shop", build_file("shop", NEWER))
+
+    fleet.wait(60)
+    assert read_versions(fleet, "shop") == {NEWER}
+    assert read_versions(fleet, "blog") == {GOOD}
+    assert list_problems(fleet.hosts[0], "shop") == []
+    assert not is_healthy(fleet.hosts[0], other)
+
+
+def test_the_loss_of_a_host_concerns_only_the_owners_that_list_it(fleet):
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1"))
+    apply(fleet, "shop", build_file("shop", hosts="h2"))
+    apply(fleet, "blog", build_file("blog", hosts="h2 h3"))
+    fleet.hosts[2].power_off()
+    fleet.wait(120)
+
+    apply(fleet, "shop", build_file("shop", NEWER, hosts="h2"))
+
+    assert list_problems(fleet.hosts[0], "shop") == []
+    assert list_problems(fleet.hosts[0], FLEET_FILE) == []
+    assert not is_healthy(fleet.hosts[0], "blog")
+
+
+PORT = '[config."{}.default"]\nport = 9000'
+CONFLICTS = {
+    "name": build_file("shop", domain="other.example.org"),
+    "domain": build_file("blog", domain="shop.example.org"),
+    "port": build_file("blog", tables=PORT.format("blog")),
+}
+
+
+@pytest.mark.parametrize("resource", CONFLICTS)
+@pytest.mark.parametrize("owner", [FLEET_FILE, "blog"])
+@pytest.mark.parametrize("is_planned_earlier", [False, True])
+def test_what_a_stopped_service_has_is_refused_with_its_owner(
+    fleet, monkeypatch, resource, owner, is_planned_earlier
+):
+    text = build_file("shop", keys='desired_state = "down"', tables=PORT.format("shop"))
+    apply(fleet, "shop.staging", text)
+    if is_planned_earlier:  # Only the host that publishes the revision knows of the claim.
+        monkeypatch.setattr(file_validation, "find_taken_claims", lambda *_: ())
+
+    assert "the project shop (staging)" in refuse(fleet, owner, CONFLICTS[resource])
+
+
+def test_the_fleet_file_cannot_configure_the_service_of_a_project(fleet):
+    apply(fleet, "shop", build_file("shop"))
+    text = build_file("api", tables='[config."shop.default"]\nword = "other"')
+    assert "the project shop" in refuse(fleet, FLEET_FILE, text)
+
+
+def test_owners_share_a_port_on_different_hosts_and_a_domain_with_different_paths(fleet):
+    apply(fleet, "shop", build_file("shop", hosts="h1", tables=PORT.format("shop")))
+    keys, tables = 'paths = ["/blog"]', PORT.format("blog")
+    text = build_file("blog", hosts="h2", domain="shop.example.org", keys=keys, tables=tables)
+    apply(fleet, "blog", text)
+    assert is_healthy(fleet.hosts[0], "shop")
+
+
+def test_a_name_that_both_sides_of_a_partition_declare_is_left_alone_until_one_yields(fleet):
+    first, second, third = fleet.hosts
+    fleet.isolate(third)
+    fleet.wait(60)
+    apply(fleet, "shop", build_file("web", hosts="h1 h2", domain=""))
+    with owned_by("blog"):
+        text = build_file("web", NEWER, hosts="h2", domain="")
+        assert third.stead("apply", "-", "--yes", "--wait", "0", stdin=text).returncode == 0
+    processes = list_processes(fleet, "web")
+    fleet.heal()
+    fleet.wait(90)
+    assert not is_healthy(first, "shop")
+    assert not is_healthy(first, "blog")
+    assert second.serves()
+
+    apply(fleet, "blog", build_file("blog", NEWER, hosts="h2", domain=""))
+    apply(fleet, "shop", build_file("web", hosts="h1 h2", domain=""), "--retry")
+
+    assert read_versions(fleet, "web") == {GOOD}
+    assert len(processes) == 2
+    assert is_healthy(first, "shop")
+
+
+def test_the_proxy_runs_while_any_owner_has_a_site_and_changes_hands_without_a_restart(fleet):
+    apply(fleet, "shop", build_file("shop", hosts="h1"))
+    (proxy,) = list_processes(fleet, WEB_SERVER)
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1"))
+    apply(fleet, "blog", build_file("blog", hosts="h1"))
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1", domain=""))
+    apply(fleet, "shop", build_file("shop", hosts="h1", domain=""))
+    fleet.wait(30)
+    assert list_processes(fleet, WEB_SERVER) == [proxy]
+    assert proxy.ended_at is None
+    assert is_healthy(fleet.hosts[0], "blog")
+
+    apply(fleet, "blog", build_file("blog", hosts="h1", domain=""))
+    fleet.until("the proxy has stopped", lambda: not list_running(fleet, WEB_SERVER))
+
+
+def test_a_restriction_precedes_the_site_and_outlasts_a_failed_change_that_removes_it(fleet):
+    rules_at_start = []
+    apply(fleet, FLEET_FILE, build_file("api"))
+    fleet.on_start.append(
+        lambda item: item.service == "shop" and rules_at_start.append(read_rules(fleet, "shop"))
+    )
+    apply(fleet, "shop", build_file("shop", keys='password = true\nallow-from = ["10.0.0.0/8"]'))
+    closed = {PASSWORD_KEY: NO_PASSWORD_YET, NETWORKS_KEY: ["10.0.0.0/8"]}
+    assert rules_at_start[0] == closed
+    assert is_healthy(fleet.hosts[0], FLEET_FILE)
+
+    apply(fleet, "shop", build_file("shop", BAD, keys="password = false"), code=11)
+    table = f'[config."{PROXY_GROUP}"]\nwait-s = 5'
+    apply(fleet, FLEET_FILE, build_file("api", domain="", keys="", tables=table + PROXY_SERVICE))
+    assert read_rules(fleet, "shop") == closed
+
+    apply(fleet, "shop", build_file("shop", NEWER, keys="password = false"))
+    assert not any(read_rules(fleet, "shop").values())
+
+
+PROXY_SERVICE = f'\n[service.{WEB_SERVER}]\nident = "stead/{WEB_SERVER}"\nroles = ["web"]'
+
+
+def test_a_project_adds_no_rule_that_an_unfinished_change_of_the_proxy_could_undo(fleet):
+    apply(fleet, FLEET_FILE, build_file("api"))
+    apply(fleet, "shop", build_file("shop"))
+    run(fleet.hosts[0], "rollout", "freeze", "api.default")
+    table = f'[config."{PROXY_GROUP}"]\nwait-s = 5'
+    apply(fleet, FLEET_FILE, build_file("api", BAD, tables=table), "--wait", "0")
+    fleet.wait(30)
+
+    assert "the fleet file" in refuse(fleet, "shop", build_file("shop", keys="password = true"))
+    apply(fleet, "shop", build_file("shop", NEWER))
