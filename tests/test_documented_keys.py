@@ -12,7 +12,7 @@ from builder.plan.source import SOURCE_TYPES
 from builder.plan.table_reader import TableReader
 from hart.runtime.probes import ProbeKind
 from hart.template.vocabulary import HELPERS
-from stead.project.configuration.project_file import ENVIRONMENT_KEYS, UNINHERITED_KEYS
+from stead.files.project_file import ENVIRONMENT_KEYS, UNINHERITED_KEYS
 from tests.support.paths import PROJECT
 
 

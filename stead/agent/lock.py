@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 
 
-def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> None:
-    """Block until the lock is acquired. The kernel releases it when this process exits.
+def take_lock(path: str, owner_description: str, report: Callable[[str], None]) -> int:
+    """Block until the lock is acquired, and return the descriptor that holds it until it is closed.
 
     `owner_description` describes this process. It is stored in the lock file for waiting processes
     to report.
@@ -28,3 +28,4 @@ def take_lock(path: str, owner_description: str, report: Callable[[str], None]) 
             time.sleep(0.1)
     os.ftruncate(descriptor, 0)
     os.pwrite(descriptor, owner_description.encode(), 0)
+    return descriptor

@@ -180,6 +180,8 @@ class Executor:
             say(f"published revision {self.revision}")
 
     def _check(self, step: CheckStep) -> None:
+        if self._target.logins is not None:
+            self._target.logins.release_hosts()
         match step:
             case plan_steps.AwaitHosts():
                 self._ring.send(AwaitFleet(revision=self.revision, wait_s=step.wait_s))
@@ -202,6 +204,8 @@ class Executor:
     def _delete_builds(self, step: plan_steps.DeleteOldBuilds) -> None:
         depot = self._target.machines.own_depot
         assert depot is not None
+        if self._target.logins is not None:
+            self._target.logins.lock_hosts_again()
         try:
             depot.delete(step.releases)
         except SteadError as error:

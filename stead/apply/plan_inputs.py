@@ -70,6 +70,8 @@ class BuiltFleet(Struct, frozen=True, kw_only=True):
 
 def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> BuiltFleet:
     """Read the file's backups, and find or build its releases."""
+    if target.logins is not None:
+        target.logins.lock_hosts_again()
     state = target.ring.fetch_state(written.aws_roles)
     ring_checks.check_scope(written, state)
     if any(ring_checks.find_reference_errors(written, state)):
@@ -80,7 +82,8 @@ def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> Bu
         check_projects(written, projects)
     fleet = choose_versions(prepare_backups(target, written, state, options), state)
     releases = find_releases(target, fleet, state, options)
-    if releases.lines and not options.dry_run:  # The ring may have changed during a build.
+    was_released = target.logins is not None and target.logins.lock_hosts_again()
+    if was_released or (releases.lines and not options.dry_run):  # The ring may have changed.
         earlier, state = state, target.ring.fetch_state(fleet.aws_roles)
         if (
             state.list_reachable() != earlier.list_reachable()

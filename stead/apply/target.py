@@ -26,6 +26,12 @@ class HostLogins(Protocol):
     def record_hosts(self) -> None:
         """Note on this machine that the file's hosts have been given services."""
 
+    def release_hosts(self) -> None:
+        """Let other owners deploy to the hosts, while this command only builds or waits."""
+
+    def lock_hosts_again(self) -> bool:
+        """Keep other owners out again, and return whether they have had access."""
+
     def run(self, step: LoginStep) -> None: ...
 
 

@@ -117,7 +117,7 @@ UNBUILT_VERSION: Final = "unbuilt"
 RESERVED_ORIGINS: Final = ("stead", "included")
 NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
 # These patterns match `deploy@app1.example.org:22`, `db.password` and a URL without credentials.
-HOST: Final = re.compile(r"(\w[\w.-]*@)?[\w\[][\w.:\]-]*")
+HOST: Final = re.compile(r"((\w[\w.@-]*)?@)?[\w\[][\w.:\]-]*")
 SECRET_KEY: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 DEPOT_URL: Final = re.compile(r"https?://[^\s@/]+(/\S*)?")
 FILE_BYTES_MAX: Final = SERVICES_MAX * GROUP_CONFIG_MAX  # A host file may be a far larger backup.
@@ -242,6 +242,10 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         """Return the paths beside the file that are no sources, although a plan may cover them."""
         tables = (path for path in self.directory.glob("*.toml") if _has_hosts_table(path))
         return [self.path, self.directory / LOCAL_STATE_DIR, *tables]
+
+    def as_translation(self, source: str, environment: str) -> Self:
+        """Return the file as that of a project, whose messages name the project's own file."""
+        return replace(self, source=source, environment=environment)
 
     def with_releases(self, idents: Mapping[str, Ident]) -> Self:
         """Return the file with the releases that the plans of these services have become."""

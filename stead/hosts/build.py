@@ -14,11 +14,11 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from stead.hosts.build_source import BuildSource
+from stead.hosts.build_source import BuildSource, PlanChoice
 from stead.hosts.connection import Agent
 from stead.hosts.operations import (
     BuildPackage,
@@ -58,19 +58,6 @@ from steadlib.limits import LOCK_FILE_MAX
 
 if TYPE_CHECKING:
     from stead.hosts.local_image import LocalImage
-
-
-class PlanChoice(NamedTuple):
-    """The options --image, --native, --accept and --no-sandbox."""
-
-    image: str = ""
-    native: bool = False
-    accepted: tuple[str, ...] = ()
-    sandbox: bool = True
-
-    @property
-    def changes_plan(self) -> bool:
-        return bool(self.image or self.native)
 
 
 def can_build_locally(architecture: str) -> bool:

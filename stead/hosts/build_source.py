@@ -4,10 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from stead.hosts.login import Login
+
+
+class PlanChoice(NamedTuple):
+    """The options --image, --native, --accept and --no-sandbox."""
+
+    image: str = ""
+    native: bool = False
+    accepted: tuple[str, ...] = ()
+    sandbox: bool = True
+
+    @property
+    def changes_plan(self) -> bool:
+        return bool(self.image or self.native)
 
 
 class BuildSource(Struct, frozen=True, kw_only=True):

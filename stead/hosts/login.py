@@ -11,7 +11,7 @@ from steadlib.errors import FormatError
 
 # For example, `web1`, `deploy@web1.example.org:2222` or `deploy@[2001:db8::1]`.
 LOGIN_PATTERN: Final = re.compile(
-    r"(?:(?P<user>\w[\w.@-]*)@)?(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(?P<port>\d{1,5}))?"
+    r"(?:(?P<user>\w[\w.@-]*)?@)?(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(?::(?P<port>\d{1,5}))?"
 )
 # An IPv6 address without brackets, such as `deploy@2001:db8::1`.
 BARE_IPV6: Final = re.compile(
@@ -50,6 +50,10 @@ class Login(Struct, frozen=True):
     def __str__(self) -> str:
         port_suffix = f":{self.port}" if self.port else ""
         return f"{self._user_prefix}{self.host}{port_suffix}"
+
+    def to_entry(self) -> str:
+        """Return the key in a fleet's hosts. Its @ marks an SSH login, even without a user."""
+        return str(self) if self.user else f"@{self}"
 
     @property
     def _user_prefix(self) -> str:

@@ -14,12 +14,16 @@ The field names and tags are part of the wire protocol, so some of them use olde
 from collections.abc import Mapping, Sequence
 
 from stead.hosts.protocol import LOCK_PATH, Call, Operation, Response
-from stead.hosts.replies import Artifact, BuilderFacts, IncludedPackage, PackageUpdate
+from stead.hosts.replies import Artifact, BuilderFacts, HeldPackages, IncludedPackage, PackageUpdate
 
 
 class Lock(Operation[None], tag="lock"):
     holder: str  # A description of the lock's owner, which is shown to commands that wait.
     path: str = LOCK_PATH
+
+
+class Unlock(Operation[None], tag="unlock"):
+    """Release the host's own mutex, if this agent holds it."""
 
 
 class ReadSnapshot(Operation[list[Response | None]], tag="snapshot"):
@@ -222,6 +226,20 @@ class TidyBuilds(Operation[None], tag="tidy"):
 class ListArtifacts(Operation[list[Artifact]], tag="artifacts"):
     ident: str
     folder: str
+
+
+class GetHeldPackages(Operation[HeldPackages], tag="held_packages"):
+    pass
+
+
+class MarkSent(Operation[None], tag="mark_sent"):
+    names: Sequence[str]
+
+
+class Prune(Operation[None], tag="prune"):
+    origin: str
+    holds: bool  # Whether this host keeps package archives for the other hosts.
+    kept: Sequence[str] = ()  # The releases that the ring's declarations have recorded.
 
 
 class InstallFiles(Operation[None], tag="install_files"):

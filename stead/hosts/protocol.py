@@ -124,3 +124,8 @@ def pack_frame(frame: Struct) -> bytes:
 
 def create_unpacker() -> Any:
     return msgpack.Unpacker(max_buffer_size=MESSAGE_MAX)
+
+
+def get_fleet_lock_path(owner: str) -> str:
+    """Return the mutex of the commands for the fleet file, whose owner is "", or for a project."""
+    return f"/run/stead-project-{owner}.lock" if owner else FLEET_LOCK_PATH

@@ -41,3 +41,11 @@ class Artifact(Struct, kw_only=True):
     key: str
     size: int
     glibc: str = ""  # The version that the package needs.
+
+
+class HeldPackages(Struct, kw_only=True):
+    """A host's installed releases, and the names of its package archives and key files."""
+
+    installed: list[str]
+    packages: list[str]
+    keys: list[str]

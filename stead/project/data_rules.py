@@ -11,9 +11,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from hart.runtime.local_files import SQLITE_FILE, describe_split, select_used_paths
+from stead.files.project_file import Project
 from stead.project import desired_state
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names

@@ -20,9 +20,10 @@ from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_h
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.resource_limits import parse_limits
 from hart.version import ident_key
+from stead.files.project_file import Project
+from stead.files.project_translation import START_ALLOWANCE_S, compute_warm_up_s
 from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project.stored_options import ISOLATE_OPTION, read_options
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
@@ -36,11 +37,6 @@ from supervisor.model.spec.publication import Publication
 from supervisor.model.spec.spec import SETTINGS, JobMode, ServiceSpec, Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, Amount, Policy, TrafficCheck
 
-# The fraction of the health-check period spent warming up. A failure during the warm-up affects no
-# requests.
-WARM_UP_FRACTION: Final = 0.7
-# The part of a rollout's deadline that is reserved for hooks and instance startup.
-START_ALLOWANCE_S: Final = 120.0
 START_ALLOWANCE_MIN_S: Final = 30.0  # An operator's settings may reduce the allowance to this.
 ALL_INTERFACES = "0.0.0.0"  # noqa: S104  The proxies of other hosts must be able to connect.
 LOOPBACK = "127.0.0.1"
@@ -209,10 +205,6 @@ def repeats_jobs(record: Record, job_names: Iterable[str]) -> bool:
 def build_server_options(project: Project, name: str, *, isolate: bool) -> LoadOptions:
     """Return the options of a backing service, which the application may use without a bind."""
     return LoadOptions(name=name, isolate=isolate, publish=[project.group] if isolate else None)
-
-
-def compute_warm_up_s(project: Project) -> float:
-    return round(WARM_UP_FRACTION * project.health_check_period_s, 3) if project.domains else 0.0
 
 
 def can_overlap(old_package: Package, new_package: Package | None) -> bool:

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from stead.files.project_file import Project
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from supervisor.base.text import flatten_table
 from supervisor.model.groups.web_table import choose_web_port
 

@@ -10,11 +10,11 @@ from collections.abc import Generator, Sequence
 from contextlib import closing
 
 from stead.environments import PRODUCTION, with_caller
+from stead.files import project_directory
 from stead.hosts.login import Login
 from stead.hosts.options import show_equivalent_command
 from stead.hosts.preflight import PROGRAM
 from stead.hosts.ssh import Ssh
-from stead.project.configuration import project_directory
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import NotFoundError, UnavailableError

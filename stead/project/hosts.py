@@ -17,6 +17,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from stead.clones import get_deployer_name
+from stead.files.project_file import Project
 from stead.hosts.connection import Sink
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently, wrap_request
 from stead.hosts.login import Login
@@ -24,7 +25,6 @@ from stead.hosts.operations import Lock, ReadSnapshot
 from stead.hosts.protocol import Operation
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.project.agent_protocol.operations import IN_FLEET_KEY, ReadRecord, SaveRecord
-from stead.project.configuration.project_file import Project
 from stead.project.desired_state import choose_isolation
 from stead.project.history import is_fork
 from stead.project.signing import sign_for_agent

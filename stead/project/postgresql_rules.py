@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from hart.runtime.postgresql_variant import Variant
+from stead.files.project_file import Project
 from stead.project.agent_protocol.database_operations import PostgresqlRelease
-from stead.project.configuration.project_file import Project
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError
 

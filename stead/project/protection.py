@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from stead.files.project_file import Project
 from stead.hosts import nftables
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from stead.files.project_file import Project
 from stead.hosts.visitor import Visit
-from stead.project.configuration.project_file import Project
 from supervisor.features.projects.checks import Check, CheckKind
 from supervisor.model import reverse_proxy
 from supervisor.model.reverse_proxy import SiteResponse, is_page_error

@@ -17,9 +17,11 @@ from msgspec.structs import replace
 from hart.ident import Ident
 from hart.image.rules import UnsavedData
 from stead.clones import compare_commits, replaces_newer_commit
+from stead.files.project_directory import ProjectDirectory
 from stead.hosts import install, running_jobs
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
-from stead.hosts.build import Builder, PlanChoice
+from stead.hosts.build import Builder
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.generated_volumes import add_volumes
 from stead.hosts.login import Login
@@ -37,7 +39,6 @@ from stead.project import (
 from stead.project.agent_protocol.operations import DescribePackage, GetBackupStatus, KeepPackages
 from stead.project.agent_protocol.replies import Package
 from stead.project.backups import lineage
-from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.restoring import restore, reverted_hosts

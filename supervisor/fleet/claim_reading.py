@@ -24,6 +24,7 @@ from supervisor.fleet.group_edits import WantedGroup
 from supervisor.fleet.secrets.rules import list_hosts_with_roles
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.model.template_rendering.disclosure import parse_port
 
 
 def list_claims(host: Host) -> list[Claim]:
@@ -67,7 +68,8 @@ def _read_configs(
     default_port = declaration.needs.get(name, PackageNeeds(release="")).port
     ports, routes = set[int](), set[str]()
     for config in map(read_table, texts):
-        ports |= claims.read_ports(config, default_port)
+        if port := parse_port(config.get("port")) or default_port:
+            ports.add(port)
         routes |= claims.read_routes(config)
     return ports, routes
 

@@ -8,6 +8,7 @@ unloads only managed services, so a damaged file can safely count as empty.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -34,11 +35,16 @@ def read_memory(path: Path) -> Memory:
 
 
 def list_managed_services(settings: Settings) -> list[str]:
-    """Return the services that a fleet file controls on a host, whose supervisor need not run."""
-    try:
-        return list(read_memory(settings.ring_state_dir / FILE_NAME).services)
-    except checksummed_file.Damaged, SteadError:
-        return []
+    """Return the services that the owners control on a host, whose supervisor need not run."""
+    names: list[str] = []
+    for path in (settings.ring_state_dir / FILE_NAME, *_list_project_files(settings)):
+        with suppress(checksummed_file.Damaged, SteadError):
+            names += read_memory(path).services
+    return names
+
+
+def _list_project_files(settings: Settings) -> list[Path]:
+    return sorted(settings.ring_state_dir.glob(f"{PROJECT_FILE_PREFIX}*.memory"))
 
 
 class MemoryFile:
@@ -71,7 +77,7 @@ class Memories:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        paths = sorted(host.settings.ring_state_dir.glob(f"{PROJECT_FILE_PREFIX}*.memory"))
+        paths = _list_project_files(host.settings)
         projects = filter(is_owner, (path.stem.removeprefix(PROJECT_FILE_PREFIX) for path in paths))
         self._files = {owner: MemoryFile(host, owner) for owner in (FLEET_FILE, *projects)}
 

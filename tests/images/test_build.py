@@ -31,7 +31,8 @@ from builder.steps.pin import pin
 from hart.evidence.bundle import beside
 from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
-from stead.hosts.build import Builder, PlanChoice
+from stead.hosts.build import Builder
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.connection import Agent
 from stead.project.steps.build import open_builder
 from steadlib.errors import (

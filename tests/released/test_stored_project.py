@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from stead.files.project_file import parse
 from stead.hosts.local_backup_keys import read_local_keys
-from stead.project.configuration.project_file import parse
 from steadlib.messages import to_plain
 from supervisor.backups.database_backups.sqlite import restore_copies
 from supervisor.backups.disk_guard import DiskGuard

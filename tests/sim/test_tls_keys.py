@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from stead.files.project_file import Project
 from stead.hosts.operations import Forward, ListVersions
 from stead.project.agent_protocol.operations import ReadConfig
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.steps import authority, operators, removal, settings, tls_keys

@@ -11,9 +11,9 @@ as `x86_64-linux`.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, closing
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct, field
 
@@ -39,13 +39,23 @@ class OwnDepot(Protocol):
     url: str
     authority: str
 
-    def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
-        """Verify archives with the public signing `keys`, and upload those that are missing.
+    def store(
+        self, archives: Archives, keys: Sequence[str], hosts: Collection[str], channel: str = ""
+    ) -> None:
+        """Verify archives with the public signing `keys`, and make them available to `hosts`.
 
         The release also joins `channel`, if that has no release of its package.
         """
 
     def delete(self, releases: Sequence[str]) -> None: ...
+
+
+@runtime_checkable
+class HostStore(OwnDepot, Protocol):
+    """An `OwnDepot` that consists of the hosts' own packages, and has no server to ask."""
+
+    def list_missing(self, hosts_by_release: Mapping[str, Collection[str]]) -> list[str]:
+        """Return the releases that one of their hosts lacks."""
 
 
 class HostAccess(Protocol):
@@ -64,6 +74,7 @@ class BuildMachines(Struct, kw_only=True):
     own_depot: OwnDepot | None = None
     hosts: HostAccess | None = None
     build_environ: Mapping[str, str] = {}
+    before_build: Callable[[], None] = lambda: None
     builders: dict[str, Agent] = field(default_factory=dict)  # By target.
 
     @property
@@ -79,6 +90,7 @@ class BuildMachines(Struct, kw_only=True):
 
     def open_builder(self, target: str, hosts: Sequence[str]) -> Agent:
         """Return the agent that builds for a target. `hosts` are the file's hosts that have it."""
+        self.before_build()
         if target not in self.builders:
             ssh = self._log_in_to_builder(target.partition("-")[0], hosts)
             agent = Agent(ssh, as_root=False, environ=self.build_environ)

@@ -23,7 +23,7 @@ from stead.apply.packages.build_machines import Archives, BuildMachines
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.hosts.build import Builder
-from stead.hosts.build_source import BuildSource
+from stead.hosts.build_source import BuildSource, PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
@@ -48,6 +48,7 @@ class BuildJob(Struct, frozen=True):
     target: str
     hosts: Mapping[str, HostSystem]
     held_packages: tuple[str, ...] = ()
+    choice: PlanChoice = PlanChoice()
 
     def open_builder(
         self, accepted: Sequence[str], ignored_sources: Iterable[str], *, sandbox: bool
@@ -89,7 +90,9 @@ class BuildJob(Struct, frozen=True):
                 provided_keys=self._list_provided_keys(),
             ),
         )
-        return Builder(self.machines.open_builder(self.target, list(self.hosts)), source)
+        return Builder(
+            self.machines.open_builder(self.target, list(self.hosts)), source, self.choice
+        )
 
     def build(self, builder: Builder, *, force: bool) -> str:
         """Build the service's plan, and return the release."""

@@ -33,7 +33,7 @@ from msgspec.structs import replace
 from builder.execution.faults import Fault
 from hart.ident import Ident
 from hart.target import host_target
-from stead.apply.packages.build_machines import BuildMachines, HostAccess
+from stead.apply.packages.build_machines import BuildMachines, HostAccess, HostStore
 from stead.apply.packages.postgresql_collation import (
     Server,
     build_change_error,
@@ -45,6 +45,7 @@ from stead.apply.ring import Ring
 from stead.files.combined_errors import refuse_all
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident
+from stead.hosts.build_source import PlanChoice
 from stead.plan.build_records import (
     DeployerKey,
     Records,
@@ -92,6 +93,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
         rebuilt: The services to build even if their sources are unchanged.
         refreshes: Whether to replace the outdated runtimes.
         accepted: The omissions of generated plans that the user accepts.
+        choice: How a project's plan is generated.
         pinned: The releases to use instead of those of the sources, by service.
         removed_keys: The deployer keys to forget, with their builds.
     """
@@ -100,6 +102,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
     refreshes: bool = False
     accepted: tuple[str, ...] = ()
     sandbox: bool = True
+    choice: PlanChoice = PlanChoice()
     pinned: Mapping[str, str] = {}
     removed_keys: tuple[str, ...] = ()
     promotion: Promotion | None = None
@@ -204,10 +207,9 @@ class ReleaseFinder:
         refuse_all(self._find_altered_values())
         # The depot must also keep what runs now: `running` without a plan, and `previous` with one.
         running = dict(self._list_running_releases())
-        candidates = [build.release for build in recorded.values() if build is not None]
+        candidates = [(name, build.release) for name, build in recorded.items() if build]
         previous = list(self._list_previous_builds())
-        candidates += [release for _, release in (*running.items(), *previous)]
-        self._missing = self._list_missing(candidates)
+        self._missing = self._list_missing([*candidates, *running.items(), *previous])
         # A rebuild comes first, so that other services with the same plan get its result.
         names = sorted(recorded, key=lambda name: name not in (*options.rebuilt, *self._outdated))
         builds = {name: self._provide(name, recorded[name]) for name in names}
@@ -317,11 +319,17 @@ class ReleaseFinder:
                 releases = filter(None, (declared.get(name), running))
                 yield from ((name, release) for release in releases)
 
-    def _list_missing(self, releases: Sequence[str]) -> set[str]:
+    def _list_missing(self, releases: Sequence[tuple[str, str]]) -> set[str]:
+        """Return the releases that the depot lacks. Each is given with its service."""
         if not releases:
             return set()
+        hosts_by_release: dict[str, list[str]] = {}
+        for name, release in releases:
+            hosts_by_release.setdefault(release, []).extend(self._systems[name])
+        if isinstance(self._machines.own_depot, HostStore):
+            return set(self._machines.own_depot.list_missing(hosts_by_release))
         url, authority = self._machines.depot_url, self._machines.depot_authority
-        request = CheckDepot(url=url, authority=authority, releases=sorted(set(releases)))
+        request = CheckDepot(url=url, authority=authority, releases=sorted(hosts_by_release))
         try:
             missing = self._ring.send(request)
         except SteadError as error:  # A change of a setting needs no depot.
@@ -412,7 +420,7 @@ class ReleaseFinder:
             )
         )
         if not self._is_dry_run:
-            depot.store(archives, self._list_trusted_keys(), channel)
+            depot.store(archives, self._list_trusted_keys(), self._systems[name], channel)
         self._missing.discard(release)
         return True
 
@@ -452,7 +460,7 @@ class ReleaseFinder:
                     self._fleet, self._state, service, build.release, promotion.name
                 )
         self._keys = {**promotion.records.keys, **self._keys}
-        if not self._list_missing([build.release]):
+        if not self._list_missing([(name, build.release)]):
             return build
         depot = self._machines.own_depot
         archives = promotion.hosts.find_copy(build.release, []) if depot else None
@@ -462,7 +470,7 @@ class ReleaseFinder:
             raise NotFoundError(f"release {build.release}", cause, next=advice)
         self._record_line(PlanLine("upload", build.release, f"{promotion.name} has it"))
         if not self._is_dry_run:
-            depot.store(archives, self._list_trusted_keys())
+            depot.store(archives, self._list_trusted_keys(), self._systems[name])
         return build
 
     def _build(self, name: str, reason: str) -> Build | None:
@@ -515,7 +523,7 @@ class ReleaseFinder:
                     next=f"delete {builder.keys_dir}/{key_name}.*, and use --rebuild {name}",
                 )
         if self._machines.own_depot is not None:
-            self._machines.own_depot.store(archives, self._list_trusted_keys())
+            self._machines.own_depot.store(archives, self._list_trusted_keys(), self._systems[name])
         else:
             builder.upload([artifact.path for artifact in archives.artifacts])
         self._built.add(release)

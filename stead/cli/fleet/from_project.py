@@ -14,18 +14,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.toml import loads
 from stead.environments import PRODUCTION
 from stead.files.fleet_file import FleetFile
+from stead.files.project_file import Project, parse
+from stead.files.project_translation import WEB_ROLE, get_server_role
 from stead.files.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.missing_lines import refuse_missing_lines
 from stead.plan.implied.site_restrictions import build_password_line
-from stead.project.configuration.project_file import Project, parse
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import InputError
 from steadlib.fields import Fields
@@ -38,17 +39,13 @@ from supervisor.model.site_access import PASSWORD_KEY, get_rules
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import TrafficCheck
 
-WEB_ROLE: Final = "web"
-# Each server has its own role, so that one of them can get standbys.
-SERVER_ROLES: Final = {"postgresql": "db", "mariadb": "mariadb", "redis": "redis"}
-
 Document = dict[str, Any]
 
 
 def choose_role(project: Project, service: str) -> str:
     """Return a server's role, such as `db` for `shop-postgresql`, and otherwise `web`."""
     kind = service.removeprefix(f"{project.service}-")
-    return SERVER_ROLES.get(kind, kind) if kind in BACKING_SERVICES else WEB_ROLE
+    return get_server_role(kind) if kind in BACKING_SERVICES else WEB_ROLE
 
 
 def adapt_document(document: Document, project: Project, settings: Mapping[str, Any]) -> Document:

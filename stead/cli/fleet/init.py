@@ -19,11 +19,11 @@ from hart.toml import dumps
 from stead.apply.ring import Ring
 from stead.cli.fleet.export import export_declaration, survey_hosts
 from stead.cli.fleet.from_project import adapt_document, choose_role
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.environments import FLEET_FILE
 from stead.hosts.host import HostConnection
 from stead.hosts.operations import Forward, ReadFile
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
 from stead.project.hosts import Host, Hosts
 from stead.project.steps.packages import HOST_KEYS_DIR
 from steadlib.cli import declare

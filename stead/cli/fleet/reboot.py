@@ -15,6 +15,8 @@ from pathlib import Path
 import click
 
 from stead.cli.fleet.connecting import connect_to_fleet
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.reboot import describe_for_reboot
 from stead.environments import PRODUCTION
 from stead.files.destination import can_log_in, select_fleet
 from stead.files.env_option import Selector, has_project, selector_option
@@ -22,8 +24,6 @@ from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.options import yes_option
 from stead.hosts.reboot import REBOOT_TIMEOUT_S, RebootedHosts, confirm_and_reboot
 from stead.hosts.running_jobs import Scope
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.reboot import describe_for_reboot
 from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.private_network import are_links_up
 from steadlib.cli import declare

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
@@ -10,7 +11,7 @@ from pathlib import Path
 from stead.agent.channel import Channel
 from stead.agent.dispatch import Handler, index_handlers, respond
 from stead.agent.lock import take_lock
-from stead.hosts.operations import Lock, ReadFile, ReadSnapshot
+from stead.hosts.operations import Lock, ReadFile, ReadSnapshot, Unlock
 from stead.hosts.protocol import (
     ABILITIES,
     JOURNAL_FILE,
@@ -52,6 +53,7 @@ lazy from stead.project.agent.backup_and_restore import backups, cutover, source
 lazy from stead.project.agent.database_access import importing, servers, usage
 
 Operations = tuple[Handler, ...]
+_held_locks: dict[str, int] = {}  # The descriptors, by path.
 
 
 def iter_operations() -> Iterator[Operations]:
@@ -111,10 +113,15 @@ def read_snapshot(request: ReadSnapshot, channel: Channel) -> list[Response | No
 
 
 def acquire_lock(request: Lock, channel: Channel) -> None:
-    """Lock the host or a build directory until this process exits."""
-    take_lock(request.path, request.holder, channel.say)
+    """Lock the host or a build directory until this process exits, or releases the host."""
+    _held_locks[request.path] = take_lock(request.path, request.holder, channel.say)
     if request.path == LOCK_PATH and any(Path(PROJECTS_DIR).glob(f"*/{JOURNAL_FILE}")):
         cutover.settle_abandoned(channel.say)
+
+
+def release_lock(_: Unlock) -> None:
+    if LOCK_PATH in _held_locks:
+        os.close(_held_locks.pop(LOCK_PATH))
 
 
 def serve(channel: Channel, host_id: str, *, is_read_only: bool = False) -> None:
@@ -123,4 +130,4 @@ def serve(channel: Channel, host_id: str, *, is_read_only: bool = False) -> None
         channel.send(dispatch(channel.receive(), channel, is_read_only=is_read_only))
 
 
-OPERATIONS = (acquire_lock, read_snapshot)
+OPERATIONS = (acquire_lock, release_lock, read_snapshot)

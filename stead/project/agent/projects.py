@@ -13,6 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec.structs import asdict
+
 from hart.artifact import read_header
 from hart.ident import Ident
 from hart.image.overlap import may_overlap
@@ -22,7 +24,8 @@ from hart.installed.ownership import OwnedPackages
 from hart.installed.tree import InstalledTree
 from hart.runtime.local_files import find_data_paths, list_declared_data
 from hart.toml import loads
-from stead.hosts.operations import ListVersions
+from stead.hosts.operations import GetHeldPackages, ListVersions, MarkSent, Prune
+from stead.hosts.replies import HeldPackages
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
 from steadlib.errors import NotFoundError, SteadError
@@ -101,14 +104,20 @@ def write_record(service: str, value: Mapping[str, object]) -> None:
     )
 
 
+def get_held_packages(_: GetHeldPackages) -> HeldPackages:
+    return HeldPackages(
+        installed=[str(package.ident) for package in InstalledTree(ROOT).list()],
+        packages=[path.name for path in Path(PACKAGES_DIR).glob("*.hart")],
+        keys=sorted(path.name for path in ROOT.keys.glob("*")),
+    )
+
+
 def get_inventory(_: operations.GetInventory) -> Inventory:
     """List the host's installed releases, package archives, keys and projects."""
     projects = [path.parent.name for path in Path(PROJECTS_DIR).glob("*/record.json")]
     marks = (mark for project in projects for mark in iter_marks(ROOT.path, project))
     return Inventory(
-        installed=[str(package.ident) for package in InstalledTree(ROOT).list()],
-        packages=[path.name for path in Path(PACKAGES_DIR).glob("*.hart")],
-        keys=sorted(path.name for path in ROOT.keys.glob("*")),
+        **asdict(get_held_packages(GetHeldPackages())),
         projects=projects,
         has_nft=shutil.which("nft") is not None,
         emptied_services=[mark.service for mark in marks if mark.is_emptied],
@@ -183,7 +192,7 @@ def load_backing_services(request: operations.LoadNeeds) -> None:
     )
 
 
-def prune(request: operations.Prune) -> None:
+def prune(request: Prune) -> None:
     """Remove an origin's releases that no project on this host could roll back to.
 
     If `request.holds` is true, keep the archives of the remaining releases for other hosts.
@@ -196,6 +205,7 @@ def prune(request: operations.Prune) -> None:
         for deployment in project_record.deployments
     }
     deployed_releases.update(release for record in records for release in record.servers.values())
+    deployed_releases.update(request.kept)
     # Only remove packages that a project command sent, never ones installed by other means.
     sent = _open_sent_packages()
     candidates = sent.select(_list_removal_candidates(tree, request.origin))
@@ -234,7 +244,7 @@ def _list_removal_candidates(tree: InstalledTree, origin: str) -> list[Ident]:
     return candidates
 
 
-def mark_sent(request: operations.MarkSent) -> None:
+def mark_sent(request: MarkSent) -> None:
     """Mark archives as removable by `prune`. Call this before installing them."""
     for name in request.names:
         _open_sent_packages().mark(name)
@@ -257,6 +267,7 @@ def forget_keys(request: operations.ForgetKeys) -> None:
 OPERATIONS = (
     read_raw_record,
     save_record,
+    get_held_packages,
     get_inventory,
     describe_package,
     read_applied_config,

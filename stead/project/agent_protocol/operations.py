@@ -61,15 +61,6 @@ class DescribePackage(Operation[Package], tag="package"):
     ident: str
 
 
-class MarkSent(Operation[None], tag="mark_sent"):
-    names: Sequence[str]
-
-
-class Prune(Operation[None], tag="prune"):
-    origin: str
-    holds: bool  # Whether this host keeps package archives for the other hosts.
-
-
 class ListSigners(Operation[list[str]], tag="signers"):
     pass
 

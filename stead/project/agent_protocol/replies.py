@@ -1,20 +1,19 @@
 """The reply types of agent operations."""
 
-from msgspec import Struct
+from msgspec import Struct, field
 
+from stead.hosts.replies import HeldPackages
 from supervisor.backups.log_catalog import LogEntry
 from supervisor.backups.snapshots import Snapshot
 
 
-class Inventory(Struct, kw_only=True):
-    """A host's installed releases, package files, key files and projects."""
+class Inventory(HeldPackages, kw_only=True):
+    """A host's packages and projects."""
 
-    installed: list[str]
-    packages: list[str]
-    keys: list[str]
-    projects: list[str] = []
+    projects: list[str] = field(default_factory=list)
     has_nft: bool = False
-    emptied_services: list[str] = []  # The projects' services that have lost all of their files.
+    # The projects' services that have lost all of their files.
+    emptied_services: list[str] = field(default_factory=list)
 
 
 class Package(Struct, kw_only=True):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stead.bundle.parts import PROXY, TUNNEL
+from stead.files.project_file import Project
 from stead.hosts.preflight import Survey
-from stead.project.configuration.project_file import Project
 
 
 def list_needed_programs(

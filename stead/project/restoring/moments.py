@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from stead.project.configuration.project_file import Project
+from stead.files.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
 from supervisor.model.backups.moments import describe_moment

@@ -25,6 +25,8 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.version import ident_key
+from stead.files.project_file import Project
+from stead.files.project_translation import compute_warm_up_s
 from stead.hosts import running_jobs
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import ReadLogs
@@ -32,7 +34,6 @@ from stead.hosts.ring import GOSSIP_TIMEOUT_S, encode_config, wait_for_replicati
 from stead.missing_lines import MissingLine
 from stead.project import desired_state, job_scopes, queries
 from stead.project.agent_protocol.operations import DescribePackage, GetInventory, HideSecrets
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import settings
 from stead.project.steps.rollout_progress import skip_lost_hosts
@@ -574,7 +575,7 @@ def choose_rollout_policy(hosts: Hosts, release: str = "") -> dict[str, object]:
     is_too_short = period_s >= DEFAULT_POLICY.deadline_s and period_s > desired_state.read_period_s(
         applied
     )
-    if is_too_short or applied.warm_up_s != desired_state.compute_warm_up_s(project):
+    if is_too_short or applied.warm_up_s != compute_warm_up_s(project):
         return {}
     for host in hosts.running:
         current_release = host.services[hosts.project.service].release

@@ -14,15 +14,15 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.local_files import find_data_paths
 from hart.target import Target
 from hart.toml import loads
-from stead.hosts.build import Builder, PlanChoice, can_build_locally
-from stead.hosts.build_source import BuildSource
+from stead.files.project_file import Project
+from stead.hosts.build import Builder, can_build_locally
+from stead.hosts.build_source import BuildSource, PlanChoice
 from stead.hosts.connection import Agent
 from stead.hosts.login import Login
 from stead.hosts.operations import OpenWorkplace
 from stead.hosts.plan_files import PLAN_PATHS, flatten, read_plan_outline
 from stead.hosts.ssh import Ssh
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.steps.settings import read_applied_config
 from steadlib.errors import FormatError, NotFoundError, UnavailableError

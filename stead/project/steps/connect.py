@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from hart.installed.c_library import get_host_glibc, is_older
+from stead.files.project_directory import ProjectDirectory
 from stead.hosts import install
-from stead.hosts.build import Builder, PlanChoice
+from stead.hosts.build import Builder
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.preflight import Survey, check_host_requirements
 from stead.hosts.ssh import Ssh
 from stead.project.bundles import programs
-from stead.project.configuration.project_directory import ProjectDirectory
 from stead.project.data_rules import reject_split_data
 from stead.project.hosts import Hosts
 from stead.project.steps import removal

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from stead.environments import PRODUCTION
+from stead.files.project_file import Project
 from stead.hosts.host import map_concurrently
 from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.configuration.project_file import Project
 from stead.project.data_rules import DISPOSABLE_LINE
 from stead.project.hosts import Hosts
 from stead.project_location import PROJECT_FILE

@@ -7,52 +7,41 @@ keep the archives for hosts that join later.
 
 from __future__ import annotations
 
-import math
 import os
-import tempfile
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import compress
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from typing import Final
 
-from hart.ident import Ident
 from stead.hosts.build import Builder
 from stead.hosts.connection import Agent
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import (
-    CopyFile,
     ImportKey,
-    InstallFiles,
     InstallRelease,
     ListArtifacts,
+    MarkSent,
+    Prune,
     ReadFile,
-    ReadPatch,
-    WriteFile,
-    WritePatched,
 )
+from stead.hosts.package_delivery import HOLDER_COUNT, deliver, describe_releases
 from stead.hosts.replies import Artifact
-from stead.hosts.transfer import upload
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import warn
 from steadlib.cli.live_line import show_still_running
-from steadlib.errors import FormatError, NotFoundError, TrustError, UsageError
-from steadlib.limits import MIB
+from steadlib.errors import NotFoundError
 from supervisor.model.storage.project_paths import PACKAGES_DIR
 
-# The number of hosts that keep package archives for hosts that join later.
-ARCHIVE_HOLDER_COUNT: Final = 3
 # The number of signing keys to keep in addition to those of retained packages. A removed key is
 # imported again the next time it is used.
 KEYS_KEPT: Final = 20
-PATCHED_SIZE_MIN: Final = 4 * MIB  # For a smaller archive, a patch saves no time.
 HOST_KEYS_DIR: Final = "/hab/cache/keys"
 
 
 def list_archive_holders(hosts: Hosts) -> list[Host]:
-    return [] if hosts.project.depot_url else hosts.configured[:ARCHIVE_HOLDER_COUNT]
+    return [] if hosts.project.depot_url else hosts.configured[:HOLDER_COUNT]
 
 
 def fetch_inventories(targets: Sequence[Host]) -> dict[Host, Inventory]:
@@ -157,104 +146,31 @@ def copy_artifacts(
             key,
             [host for host in targets if f"{key}.pub" not in inventories[host].keys],
         )
-    with tempfile.TemporaryDirectory(prefix="stead-") as temp_dir:
-        files_by_host = dict[Host, dict[str, Path]]()
-        delivered = set[tuple[Host, Path]]()
-        for artifact in artifacts:
-            file = Path(temp_dir, PurePosixPath(artifact.path).name)
-            receivers = {
-                host: inventory
-                for host, inventory in inventories.items()
-                if artifact.ident not in inventory.installed
-                or (host in list_archive_holders(hosts) and file.name not in inventory.packages)
-            }
-            for host in receivers:
-                files_by_host.setdefault(host, {})[artifact.ident] = file
-            if hosts.project.depot_url:
-                continue
-            for host in [host for host in receivers if host.can_copy_from(source)]:
-                host.call(operations.MarkSent([file.name]))
-                host.call(CopyFile(artifact.path, f"{PACKAGES_DIR}/{file.name}"))
-                delivered.add((host, file))
-                del receivers[host]
-            for host in send_patch(source, artifact, receivers, file):
-                delivered.add((host, file))
-            if any((host, file) not in delivered for host in receivers):
-                with file.open("wb") as sink:
-                    source.call(ReadFile(artifact.path), sink=sink.write)
-        map_concurrently(
-            files_by_host, lambda host: install(hosts, host, files_by_host[host], delivered)
-        )
-
-
-def send_patch(
-    source: Agent, artifact: Artifact, inventories: Mapping[Host, Inventory], file: Path
-) -> list[Host]:
-    """Send an archive as a patch to the hosts with a similar release. Return those that have it."""
-    if artifact.size < PATCHED_SIZE_MIN:
-        return []
-    installed = {ident for inventory in inventories.values() for ident in inventory.installed}
-    from hart.archive.patch import rank_bases  # The archive modules are slow to import.
-
-    ranked = rank_bases(
-        Ident.parse(artifact.ident), map(Ident.parse, installed), of_any_origin=True
-    )
-    bases = list(map(str, ranked))
-    patch = file.with_suffix(".patch")
-    try:
-        with patch.open("wb") as sink:
-            base = source.call(ReadPatch(artifact.path, bases), sink=sink.write)
-    except FormatError, TrustError:  # The old archive is damaged or in Habitat's format.
-        return []
-    size = patch.stat().st_size
-
-    def send(host: Host) -> bool:
-        if not (size and base in inventories[host].installed):
-            return False
-        host.say(f"sending the changes since {base.split('/', 1)[1]}, {math.ceil(size / 1000)} kB")
-        host.call(operations.MarkSent([file.name]))
-        try:
-            upload(host, WritePatched(f"{PACKAGES_DIR}/{file.name}", base), patch)
-        except FormatError, TrustError:
-            host.say("the changes do not reproduce the package, so it is sent in full")
-            return False
-        return True
-
-    return list(compress(inventories, map_concurrently(inventories, send)))
-
-
-def install(
-    hosts: Hosts, host: Host, files: Mapping[str, Path], delivered: Collection[tuple[Host, Path]]
-) -> None:
-    """Install archives, and first upload those that the host has not received yet."""
-    host.call(operations.MarkSent([file.name for file in files.values()]))
-    names = " and ".join(ident.split("/", 1)[1] for ident in files)  # Omit each ident's origin.
     if hosts.project.depot_url:
-        host.say(f"installing {names} from the depot")
-        # The release comes last, after its dependencies, which the depot supplies automatically.
-        install_from_depot(hosts, list(files)[-1], host)
+        map_concurrently(
+            targets, lambda host: install_missing(hosts, host, artifacts, inventories[host])
+        )
         return
-    unsent = [file for file in files.values() if (host, file) not in delivered]
-    megabytes = math.ceil(sum(file.stat().st_size for file in unsent) / 10**6)
-    host.say(f"installing {names}, {megabytes} MB" if unsent else f"installing {names}")
-    for file in unsent:
-        upload(host, WriteFile(f"{PACKAGES_DIR}/{file.name}"), file)
-    try:
-        host.call(InstallFiles([f"{PACKAGES_DIR}/{file.name}" for file in files.values()]))
-    except UsageError as error:
-        if "needed" in error.data:  # The host lacks a C library that the package needs.
-            error.next = (
-                "build on a host that has the same OS and the application's build tools: "
-                f"{hosts.project.format_command('up')} --builder HOST"
-            )
-        raise
+    advice = f"{hosts.project.format_command('up')} --builder HOST"
+    deliver(source, artifacts, inventories, list_archive_holders(hosts), advice)
+
+
+def install_missing(
+    hosts: Hosts, host: Host, artifacts: Sequence[Artifact], inventory: Inventory
+) -> None:
+    """Install from the project's depot the archives that a host lacks."""
+    if missing := [item for item in artifacts if item.ident not in inventory.installed]:
+        host.call(MarkSent([PurePosixPath(item.path).name for item in missing]))
+        host.say(f"installing {describe_releases([item.ident for item in missing])} from the depot")
+        # The release comes last, after its dependencies, which the depot supplies automatically.
+        install_from_depot(hosts, missing[-1].ident, host)
 
 
 def prune(hosts: Hosts) -> None:
     map_concurrently(
         hosts.configured,
         lambda host: host.call(
-            operations.Prune(origin=hosts.project.name, holds=host in list_archive_holders(hosts))
+            Prune(origin=hosts.project.name, holds=host in list_archive_holders(hosts))
         ),
     )
     prune_signing_keys(hosts)

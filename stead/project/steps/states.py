@@ -9,10 +9,10 @@ from collections.abc import Collection
 from typing import NoReturn
 
 from stead import clones
+from stead.files.project_directory import ProjectDirectory, read_hosts
 from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
 from stead.project import history
-from stead.project.configuration.project_directory import ProjectDirectory, read_hosts
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, settings
 from stead.project_location import PROJECT_FILE

@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
@@ -294,7 +294,9 @@ class LocalDepot:
     def add_keys(self, keys: Sequence[str]) -> None:
         asyncio.run(depot_packages.add_keys(Depot(self.url, token=self.token), keys))
 
-    def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
+    def store(
+        self, archives: Archives, keys: Sequence[str], hosts: Collection[str], channel: str = ""
+    ) -> None:
         """Upload archives, which `keys` must verify. The release may also join `channel`."""
         with TemporaryDirectory(dir=self._machine.directory) as directory:
             paths = [Path(artifact.path) for artifact in archives.artifacts]

@@ -5,8 +5,8 @@ skipped if the fleet is *settled*, which means that the ring shows that no host 
 *contact* is the host that receives the requests for the whole ring. A host on which the setup fails
 is left out, and the file is applied to the others.
 
-Two mutexes keep concurrent commands apart. The *fleet's mutex* keeps out other commands for this
-fleet, and a host's own mutex also keeps out projects. Neither is the ring's lock for operators.
+Two mutexes keep concurrent commands apart. The *fleet's mutex* keeps out other commands of this
+owner, and a host's own mutex also keeps out other owners. Neither is the ring's lock for operators.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.packages.build_machines import BuildMachines, OwnDepot
 from stead.apply.plan_and_result_output import show_plan_without_ring
 from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
@@ -33,6 +33,7 @@ from stead.plan.ring_state import RingState
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.host_packages import HostPackages
 from stead.targets.ssh.login_steps import SshLogins
 from stead.targets.ssh.packages import SshDepot, SshHosts
 from stead.targets.ssh.setup import Setup
@@ -40,13 +41,14 @@ from stead.targets.ssh.setup_skipping import find_address_changes, find_settled_
 from steadlib.cli.console import say
 from steadlib.errors import SteadError
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
+from supervisor.fleet.core.owners import FLEET_FILE
 
 
 class SshRing(Ring):
     """A ring whose SSH hosts are reached on their own control sockets."""
 
     def __init__(self, setup: HostSetup, connections: Connections) -> None:
-        super().__init__(SshClient(connections))
+        super().__init__(SshClient(connections), connections.fleet.owner)
         self._member_ids, self._connections = set(setup.member_ids.values()), connections
         self._instance_members: set[str] = set()
 
@@ -88,44 +90,67 @@ def apply_over_ssh(
     instances read it to join the ring. It is None for a fleet without AWS roles.
     """
     with Connections(fleet) as connections:
-        setup, lines = Setup(connections, assume_yes=options.yes), list[PlanLine]()
-        connections.holds_fleet_mutex = options.holds_fleet_mutex
-        if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
-            # No host is set up, and every apply uses the file's first host, so its mutexes suffice.
-            if not options.dry_run:
-                connections.acquire_both_mutexes([connections.contact], "apply")
-        else:
-            lines = set_up_hosts(setup, options)
-            if not connections.contact:  # This dry run has no supervisor to ask.
-                first_lines = plan_new_ring(fleet, options) if setup.is_new_ring else []
-                drift = list(map(str, connections.failures.values()))
-                return show_plan_without_ring(fleet, [*lines, *first_lines], drift, options)
-            if options.dry_run and not options.as_json:
-                show_plan_lines(lines)
-            members = setup.list_members() if options.dry_run else connections.usable
-            member_ids = {entry: connections.open_member(entry).member_id for entry in members}
-        has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
-        result = HostSetup(
-            member_ids=member_ids,
-            depot_url=setup.depot.url if setup.depot else "",
-            depot_authority=setup.depot.authority if setup.depot else "",
-            depot_host=setup.depot_host if has_chosen_depot else "",
-            lines=tuple(lines),
-            failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
-        )
-        machines = BuildMachines(
-            fleet=fleet,
-            cleanup=connections,
-            assume_yes=options.yes,
-            own_depot=SshDepot(connections, setup.depot_host, setup.depot) if setup.depot else None,
-            hosts=SshHosts(connections),
-        )
-        ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, store_ring_key)
-        target = Target(ring=ring, setup=result, machines=machines, logins=logins)
+        setup = Setup(connections, assume_yes=options.yes)
+        target = open_target(setup, options, store_ring_key)
+        if not isinstance(target, Target):
+            first_lines = plan_new_ring(fleet, options) if setup.is_new_ring else []
+            drift = list(map(str, connections.failures.values()))
+            return show_plan_without_ring(fleet, [*target, *first_lines], drift, options)
         exit_code = apply_to_target(target, fleet, options)
-        if options.requires_upgrade:
-            require_upgrades(setup.sources.failed_upgrades, "the file is applied")
+        require_upgraded_hosts(setup, options)
         return exit_code
+
+
+def require_upgraded_hosts(setup: Setup, options: ApplyOptions) -> None:
+    if options.requires_upgrade:
+        require_upgrades(setup.sources.failed_upgrades, "the file is applied")
+
+
+def open_target(
+    setup: Setup, options: ApplyOptions, store_ring_key: RingKeyCopy | None
+) -> Target | list[PlanLine]:
+    """Set up the hosts. A dry run that has no supervisor to ask gets only the lines for that."""
+    fleet, connections, lines = setup.fleet, setup.connections, list[PlanLine]()
+    connections.holds_fleet_mutex = options.holds_fleet_mutex
+    if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
+        # No host is set up, and every apply uses the file's first host, so its mutexes suffice. A
+        # project logs in to all of its hosts anyway, and shares any of them with other owners.
+        locked = [connections.contact] if fleet.owner == FLEET_FILE else connections.usable
+        if not options.dry_run:
+            connections.acquire_both_mutexes(locked, "apply")
+    else:
+        lines = set_up_hosts(setup, options)
+        if not connections.contact:
+            return lines
+        if options.dry_run and not options.as_json:
+            show_plan_lines(lines)
+        members = setup.list_members() if options.dry_run else connections.usable
+        member_ids = {entry: connections.open_member(entry).member_id for entry in members}
+    has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
+    result = HostSetup(
+        member_ids=member_ids,
+        depot_url=setup.depot.url if setup.depot else "",
+        depot_authority=setup.depot.authority if setup.depot else "",
+        depot_host=setup.depot_host if has_chosen_depot else "",
+        lines=tuple(lines),
+        failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
+    )
+    machines = BuildMachines(
+        fleet=fleet,
+        cleanup=connections,
+        assume_yes=options.yes,
+        own_depot=_choose_own_depot(setup),
+        hosts=SshHosts(connections),
+        before_build=connections.release_hosts,
+    )
+    ring, logins = SshRing(result, connections), SshLogins(setup, member_ids, store_ring_key)
+    return Target(ring=ring, setup=result, machines=machines, logins=logins)
+
+
+def _choose_own_depot(setup: Setup) -> OwnDepot | None:
+    if setup.fleet.owner != FLEET_FILE:
+        return HostPackages(setup.connections)
+    return SshDepot(setup.connections, setup.depot_host, setup.depot) if setup.depot else None
 
 
 def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
@@ -152,13 +177,15 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
     ]
     # An invalid file is rejected before the setup changes any host.
     hostnames = {entry: survey.hostname for entry, survey in setup.surveys.items()}
+    is_complete = fleet.owner == FLEET_FILE  # A project is translated again after the setup.
     if setup.is_new_ring:
-        plan_new_ring(fleet, options, hostnames)
+        if is_complete:
+            plan_new_ring(fleet, options, hostnames)
         # A new fleet generates its backup key on this machine, which a CI job would discard.
         if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
             refuse_if_new_key_would_be_lost(fleet)
         lines[:0] = setup.plan_replacement()
-    elif state is not None and state.fleet.revision:
+    elif is_complete and state is not None and state.fleet.revision:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.is_rollback)
     if options.dry_run:
         if members := setup.list_members():
@@ -183,7 +210,7 @@ def read_ring(setup: Setup) -> RingState | None:
     state = None
     for entry in setup.list_members():
         try:
-            state = Ring(SshClient(setup.connections, entry)).fetch_state()
+            state = Ring(SshClient(setup.connections, entry), setup.fleet.owner).fetch_state()
         except SteadError:
             continue  # The setup may upgrade or repair this host.
         finally:

@@ -17,7 +17,7 @@ from stead.plan.isolation_defaults import choose_protection
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Protection
 from supervisor.model.private_network import NETWORK_GROUP
-from supervisor.model.reverse_proxy import PROXY_PACKAGE
+from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
 
 
 class ProgramGroup(Struct, frozen=True):
@@ -58,6 +58,8 @@ def choose_needs(fleet: FleetFile, state: RingState | None, *, is_new_ring: bool
         if service.spec.isolate:
             for host in hosts:
                 tables.setdefault(host, []).append(fleet.name_table(f"service.{name}"))
+    if fleet.proxy_roles and WEB_SERVER not in fleet.services:
+        groups.append(ProgramGroup(PROXY, PROXY_GROUP, tuple(fleet.list_hosts(fleet.proxy_roles))))
     if protection.private_network:
         groups.append(ProgramGroup(TUNNEL, NETWORK_GROUP, tuple(fleet.ssh_hosts)))
     return Needs(groups=tuple(groups), isolating_tables=tables)

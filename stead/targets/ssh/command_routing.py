@@ -25,7 +25,6 @@ from steadlib.cli.invocation import DepotAccess
 from steadlib.errors import UsageError
 from steadlib.http.connection import LOOPBACK
 from supervisor.fleet.core.depot_access import DEPOT_PORT
-from supervisor.fleet.messages import GetFleet
 
 # These commands concern one host but change nothing, so Stead may choose the host.
 ANY_HOST_COMMANDS: Final = frozenset(
@@ -108,5 +107,5 @@ def find_shared_depot_host(connections: Connections) -> str:
     if connections.cloud is not None:
         return connections.cloud.find_depot()
     connections.choose_contact(connections.logins)
-    entry = connections.open_contact().send(GetFleet()).declaration.depot_host
+    entry = connections.read_fleet(connections.contact).declaration.depot_host
     return entry if entry in connections.logins else ""

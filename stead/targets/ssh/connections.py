@@ -8,9 +8,11 @@ The hosts are those that the file lists as USER@HOST, or else the instances in `
 
 A command that changes hosts takes two mutexes on each host that it uses, always in this order:
 
-1. The *fleet's mutex* keeps out other commands for the fleet. It is taken before the command reads
+1. The *fleet's mutex* keeps out other commands of the same owner, a fleet file or a project.
+   It is taken before the command reads
    what it acts on, and is held until the command ends, also across an upgrade or a purge.
-2. The host's own mutex also keeps out projects and `stead sup uninstall`. It ends with the agent.
+2. The host's own mutex also keeps out other owners and `stead sup uninstall`. It ends with the
+   agent. An apply releases it while it builds, and while it waits for its change.
 """
 
 from __future__ import annotations
@@ -30,8 +32,8 @@ from stead.files.fleet_file import FleetFile
 from stead.hosts.connection import Agent
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
-from stead.hosts.operations import Forward, Lock
-from stead.hosts.protocol import FLEET_LOCK_PATH
+from stead.hosts.operations import Forward, Lock, Unlock
+from stead.hosts.protocol import get_fleet_lock_path
 from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.plan.ring_state import RingState
@@ -50,7 +52,8 @@ from supervisor.base.control.client import (
 )
 from supervisor.fleet.core.declaration import DeclaredHost
 from supervisor.fleet.core.declaration_validation import MEMBER_ID
-from supervisor.fleet.messages import FleetState, GetFleet
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.messages import FleetState, GetFleet, build_format_error
 from supervisor.fleet.planning_messages import InspectRing
 from supervisor.model.messages.ring import ListMembers
 
@@ -66,13 +69,14 @@ class Connections(ExitStack):
         self, fleet: FleetFile, former_entries: Iterable[str] = (), cloud: CloudHosts | None = None
     ) -> None:
         super().__init__()
-        if not fleet.name:
+        if not fleet.name and fleet.owner == FLEET_FILE:  # A project joins its hosts' ring.
             raise FormatError(
                 f"{fleet.source} [fleet]",
                 "has no name, which hosts that are listed as USER@HOST need",
                 next='name the ring, as in name = "shop"',
             )
-        self.fleet = fleet
+        self.fleet = fleet  # A project replaces it, once its ring is known.
+        self.ring_name = fleet.name
         self.logins = {entry: Login.parse(entry) for entry in fleet.ssh_hosts}
         self.failures: dict[str, SteadError] = {}
         self.contact = ""  # The host that receives the requests for the whole ring.
@@ -93,6 +97,8 @@ class Connections(ExitStack):
         self.callback(map_concurrently, self._sessions.values(), Ssh.close)
         self.holds_fleet_mutex = False  # A caller that holds the fleet's mutex itself may set this.
         self._lock_holders: list[Agent] = []
+        self._locked_entries: list[str] = []  # The hosts whose own mutexes the command has taken.
+        self._are_hosts_released = False
         self.callback(self.release_fleet_mutex)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
@@ -204,10 +210,11 @@ class Connections(ExitStack):
         except UnavailableError as error:
             error.next = "to start the host's supervisor: stead apply fleet.toml"
             raise
-        if status.ring != self.fleet.name:
+        self.ring_name = self.fleet.name or self.ring_name or status.ring or ""
+        if status.ring != self.ring_name:
             host.member_id = ""
             raise ConflictError(
-                entry, f"is not in the ring {self.fleet.name}", next=f"correct {self.fleet.source}"
+                entry, f"is not in the ring {self.ring_name}", next=f"correct {self.fleet.source}"
             )
         self._record_name(entry, status.name)
         return host
@@ -239,8 +246,16 @@ class Connections(ExitStack):
     def read_state(self, entry: str) -> RingState:
         """Return the state of the ring, as one host sees it."""
         host = self.open_member(entry)
-        facts = host.send(InspectRing(roles=tuple(self.fleet.aws_roles) if self.cloud else ()))
-        return RingState.build(facts, host.send(GetFleet()))
+        roles = tuple(self.fleet.aws_roles) if self.cloud else ()
+        facts = host.send(InspectRing(owner=self.fleet.owner, roles=roles))
+        return RingState.build(facts, self.read_fleet(entry))
+
+    def read_fleet(self, entry: str) -> FleetState:
+        """Return the declaration of the file's owner with the reports, as one host has them."""
+        state = self.open_member(entry).send(GetFleet(owner=self.fleet.owner))
+        if state.declaration.owner != self.fleet.owner:  # That host knows only the fleet file.
+            raise build_format_error(self.open_member(entry).shown_name)
+        return state
 
     def acquire_fleet_mutex(self, entries: Collection[str], command: str) -> None:
         """Take the fleet's mutex on those of the hosts that can run an agent, unless it is held.
@@ -258,7 +273,7 @@ class Connections(ExitStack):
         map_concurrently(entries, start_holder)
         # Two entries can name the same host, whose mutex must not wait for itself.
         holders = {holder.id: holder for holder in self._lock_holders}
-        request = Lock(self._describe_owner(command), FLEET_LOCK_PATH)
+        request = Lock(self._describe_holder(command), get_fleet_lock_path(self.fleet.owner))
         for _, holder in sorted(holders.items()):
             holder.call(request, told=holder.say)
         self.holds_fleet_mutex = bool(holders)
@@ -269,14 +284,37 @@ class Connections(ExitStack):
             map_concurrently(self._lock_holders, Agent.close)
             self._lock_holders, self.holds_fleet_mutex = [], False
 
-    def _describe_owner(self, command: str) -> str:
+    def _describe_holder(self, command: str) -> str:
         return f"`stead {command}` by {get_deployer_name(self.fleet.directory)}"
 
     def acquire_both_mutexes(self, entries: Collection[str], command: str) -> None:
         """Take the fleet's mutex and the hosts' own until the command exits, in that order."""
         self.acquire_fleet_mutex(entries, command)
-        agents = map(self.open_agent, entries)
-        hosts = sorted(agents, key=lambda host: host.id)
+        self._lock_hosts(entries, command)
+
+    def release_hosts(self) -> None:
+        """Let other owners change the hosts meanwhile. The fleet's mutex stays."""
+
+        def release(entry: str) -> None:
+            with suppress(SteadError):  # A lost agent holds nothing, and an older one keeps it.
+                self.open_agent(entry).call(Unlock())
+
+        if not self._are_hosts_released:
+            map_concurrently(self._locked_entries, release)
+            self._are_hosts_released = True
+
+    def lock_hosts_again(self) -> bool:
+        """Undo `release_hosts`, and return whether another owner may have changed the ring."""
+        was_released = self._are_hosts_released
+        if was_released:
+            self._lock_hosts(
+                [key for key in self._locked_entries if key not in self.failures], "apply"
+            )
+        return was_released
+
+    def _lock_hosts(self, entries: Collection[str], command: str) -> None:
+        self._locked_entries, self._are_hosts_released = list(entries), False
+        hosts = sorted(map_concurrently(entries, self.open_agent), key=lambda host: host.id)
         for first, second in pairwise(hosts):
             if first.id == second.id:
                 raise ConflictError(
@@ -285,7 +323,7 @@ class Connections(ExitStack):
                     next="list it once; if they are clones of the same disk, reinstall one",
                 )
         for host in hosts:
-            host.call(Lock(self._describe_owner(command)), told=host.say)
+            host.call(Lock(self._describe_holder(command)), told=host.say)
 
     def choose_contact(self, entries: Iterable[str], *, is_quiet: bool = False) -> None:
         """Make the first host that responds the contact, or raise the last host's error."""
@@ -314,7 +352,7 @@ class Connections(ExitStack):
         if target in ("", self.fleet.source):
             return self.contact
         # Only the ring knows the names and IDs of the members to which no agent is connected.
-        state = self.open_contact().send(GetFleet())
+        state = self.read_fleet(self.contact)
         named = (host for host in state.hosts if target in (host.name, host.target))
         member_ids = {target, *(host.member_id for host in named)}
         entries = [
@@ -340,7 +378,7 @@ class Connections(ExitStack):
         """Return the IDs of the members that are not listed and have no role, and print them."""
         removed = {}
         with suppress(SteadError):  # The steps that need the host report its failure.
-            state = contact.send(GetFleet())
+            state = contact.send(GetFleet(owner=self.fleet.owner))
             listed = {host.member_id for host in state.declaration.hosts.values()}
             listed |= {agent.member_id for agent in self._agents.values()}
             removed = {

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 from stead.files.fleet_file import FleetFile, find_depot_host
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.depot_access import DEPOT_ROLE, find_declared_depot_host
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.messages import FleetState
 
@@ -50,6 +51,8 @@ def choose_depot_host(
     Unless the file chooses, the depot shares a host, and stays there while that host is listed. An
     existing fleet without plans gets none, because its hosts may have their own depot's URL.
     """
+    if fleet.owner != FLEET_FILE:
+        return ""  # The hosts of a project keep its packages.
     if fleet.depot_url or fleet.list_hosts([DEPOT_ROLE]):
         return find_depot_host(fleet)
     needs_packages = any(service.spec.url is None for service in fleet.services.values())

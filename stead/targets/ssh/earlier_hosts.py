@@ -29,6 +29,7 @@ from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetState
 from supervisor.model.private_network import NETWORK_SERVICE
 
@@ -47,7 +48,10 @@ def forget_hosts(fleet: FleetFile) -> None:
 
 
 def _locate_record(fleet: FleetFile) -> Path:
-    return get_last_hosts_path(fleet.directory.resolve(), f"fleet.{fleet.name}")
+    return get_last_hosts_path(
+        fleet.directory.resolve(),
+        f"fleet.{fleet.name}" if fleet.owner == FLEET_FILE else f"project.{fleet.owner}",
+    )
 
 
 def list_earlier_hosts(fleet: FleetFile) -> list[str]:

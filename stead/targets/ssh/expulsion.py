@@ -24,7 +24,6 @@ from steadlib.errors import SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.fleet.core.depot_access import find_declared_depot_host
-from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.access import GetJoinRules
 from supervisor.model.messages.ring import DepartRing
 
@@ -101,7 +100,7 @@ def expel_members(
 
 
 def _replace_depot_token(connections: Connections) -> None:
-    declaration = connections.open_contact().send(GetFleet()).declaration
+    declaration = connections.read_fleet(connections.contact).declaration
     entry = find_declared_depot_host(declaration)
     if entry in connections.logins and connections.survey(entry).has_private_depot:
         connections.open_member(entry).call(ReplaceDepotToken(declaration.depot_url))

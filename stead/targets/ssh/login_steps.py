@@ -32,7 +32,14 @@ class SshLogins:
     def record_hosts(self) -> None:
         earlier_hosts.record_hosts(self._connections.fleet)
 
+    def release_hosts(self) -> None:
+        self._connections.release_hosts()
+
+    def lock_hosts_again(self) -> bool:
+        return self._connections.lock_hosts_again()
+
     def run(self, step: plan_steps.LoginStep) -> None:
+        self.lock_hosts_again()
         match step:
             case plan_steps.LinkHosts():
                 self._network.link(step.network)

@@ -7,7 +7,7 @@ the file is searched too, after all others.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import PurePosixPath
@@ -65,7 +65,9 @@ class SshDepot:
         self.url, self.authority = address.url, address.authority
 
     @show_still_running("the upload to the depot")
-    def store(self, archives: Archives, keys: Sequence[str], channel: str = "") -> None:
+    def store(
+        self, archives: Archives, keys: Sequence[str], hosts: Collection[str], channel: str = ""
+    ) -> None:
         connections = self._connections
         host = connections.open_agent(self._entry)  # On AWS, the depot's host has no supervisor.
         *dependencies, release = archives.artifacts

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from stead.files.fleet_file import FleetFile
 from stead.hosts import install, operations, ring
 from stead.hosts.bundles import upload
 from stead.hosts.bundles.sources import Sources
@@ -44,13 +45,16 @@ class Setup:
 
     def __init__(self, connections: Connections, *, assume_yes: bool) -> None:
         self.connections = connections
-        self.fleet = connections.fleet
         self.depot_host = ""
         self.depot: DepotAddress | None = None
         self.surveys: dict[str, HostSurvey] = {}
         self._assume_yes = assume_yes
         self.sources = Sources(connections)
         self.programs = HostPrograms(connections, self.surveys, self.sources)
+
+    @property
+    def fleet(self) -> FleetFile:
+        return self.connections.fleet
 
     @property
     def is_new_ring(self) -> bool:
@@ -82,7 +86,7 @@ class Setup:
 
             def survey_host(entry: str) -> None:
                 def read_fleet() -> FleetState:
-                    return connections.open_member(entry).send(GetFleet())
+                    return connections.read_fleet(entry)
 
                 surveys[entry] = connections.survey(entry)
                 if earlier_hosts.is_unused(self.fleet.name, surveys[entry], read_fleet):
@@ -164,7 +168,7 @@ class Setup:
         ranks: dict[str, tuple[int, int]] = {}
 
         def rank(entry: str) -> None:
-            state = self.connections.open_member(entry).send(GetFleet())
+            state = self.connections.open_member(entry).send(GetFleet(owner=self.fleet.owner))
             ranks[entry] = state.revision, sum(host.is_reachable for host in state.hosts)
 
         self.connections.try_each(rank, entries)

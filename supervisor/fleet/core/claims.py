@@ -18,10 +18,8 @@ from msgspec import Struct
 from steadlib.errors import ConflictError, InputError
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.owners import describe_owner
-from supervisor.model.groups.web_routes import iter_claims
 from supervisor.model.groups.web_table import WEB_KEY, WebTable, has_domains, read_web_table
 from supervisor.model.reverse_proxy import WEB_SERVER
-from supervisor.model.template_rendering.disclosure import parse_port
 
 
 class Claim(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -72,7 +70,7 @@ def list_claimed_names(declaration: Declaration) -> list[str]:
 
 
 def list_routes(table: WebTable) -> frozenset[str]:
-    return frozenset(domain + path.rstrip("/") for domain, path in iter_claims(table))
+    return frozenset(domain + path.rstrip("/") for domain in table.domains for path in table.paths)
 
 
 def read_routes(config: Mapping[str, object]) -> frozenset[str]:
@@ -81,11 +79,6 @@ def read_routes(config: Mapping[str, object]) -> frozenset[str]:
         if has_domains(config) and isinstance(table := config[WEB_KEY], Mapping):
             return list_routes(read_web_table(table, WEB_KEY))
     return frozenset()
-
-
-def read_ports(config: Mapping[str, object], default_port: int) -> frozenset[int]:
-    port = parse_port(config.get("port")) or default_port
-    return frozenset([port] if port else [])
 
 
 def find_conflicts(

@@ -20,10 +20,10 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
+from stead.cli.project import settings
 from stead.hosts import plan_questions
-from stead.hosts.build import PlanChoice
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.plan_files import list_image_files
-from stead.project.cli import settings
 from stead.project.steps.build import check_questions
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 

@@ -7,7 +7,7 @@ import pytest
 from stead.apply.ring import Ring
 from steadlib.errors import DeniedError
 from supervisor.certificates.keeper import CertificateKeeper
-from supervisor.fleet.converger import Converger
+from supervisor.fleet.fleet_view import FleetView
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
 from tests.support.sim.fleet import tls_ring
@@ -110,7 +110,7 @@ def test_a_repeated_command_finishes_a_removal_in_a_locked_ring(people, fleet):
 def test_a_reader_stays_while_the_change_may_be_rolled_back(fleet, monkeypatch):
     apply(fleet, FILE + ON_BOTH, "--yes")
     with monkeypatch.context() as patch:
-        patch.setattr(Converger, "has_pending_change", True)
+        patch.setattr(FleetView, "has_pending_change", True)
         apply(fleet, FILE + ON_H1, "--yes", "--wait=0")
         fleet.wait(120)
         assert list_readers(fleet.hosts[0]) == ["h1", "h2"]

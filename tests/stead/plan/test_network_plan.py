@@ -5,10 +5,10 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from hart.toml import dumps
+from stead.files.project_file import NAME_PATTERN
 from stead.hosts import network_rules
 from stead.plan import network_plan
 from stead.plan.network_plan import NetworkPlan, plan_network
-from stead.project.configuration.project_file import NAME_PATTERN
 from steadlib.errors import ConflictError, FormatError
 from supervisor.features.private_network.rules import NetworkConfig, TunnelStatus
 from supervisor.fleet.core.declaration import ConfigScope, DeclaredService, Protection

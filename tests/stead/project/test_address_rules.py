@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from stead.environments import PRODUCTION
+from stead.files.project_file import parse
 from stead.hosts.address_rules import HostAddresses, choose_addresses
-from stead.project.configuration.project_file import parse
 from steadlib.errors import FormatError
 
 PUBLIC, PRIVATE, VPN, NAT = "198.51.100.", "10.0.0.", "100.64.0.", "203.0.113."

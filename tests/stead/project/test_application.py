@@ -11,8 +11,8 @@ from typing import Any, cast
 
 import pytest
 
+from stead.files.project_file import Project
 from stead.project import desired_state
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
 from stead.project.steps import application, settings

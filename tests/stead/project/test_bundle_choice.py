@@ -9,11 +9,11 @@ from unittest.mock import Mock
 import pytest
 
 from stead.bundle import provide
+from stead.files.project_file import Project
 from stead.hosts import local_state
 from stead.hosts.bundles.sources import Sources
 from stead.hosts.preflight import Survey
 from stead.project.bundles.programs import plan_installs
-from stead.project.configuration.project_file import Project
 from steadlib.errors import BuildError, ConflictError, NotFoundError
 
 OLDER, CURRENT, NEWER = "20260101000000", "20260202000000", "20260303000000"

@@ -50,9 +50,9 @@ def import_without_linux(*modules: str) -> str:
 
 @pytest.mark.slow
 def test_client_imports_no_linux_only_modules() -> None:
-    modules = {module.name for module in pkgutil.iter_modules(cli.__path__, "stead.project.cli.")}
-    assert "stead.project.cli.up" in modules
-    assert import_without_linux(*modules - {"stead.project.cli.agent"}) == ""
+    modules = {module.name for module in pkgutil.iter_modules(cli.__path__, "stead.cli.project.")}
+    assert "stead.cli.project.up" in modules
+    assert import_without_linux(*modules - {"stead.cli.project.agent"}) == ""
     assert "ModuleNotFoundError" in import_without_linux("supervisor.daemon"), (
         "a Linux-only module must fail to import"
     )

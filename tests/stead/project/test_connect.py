@@ -7,12 +7,12 @@ from unittest.mock import MagicMock
 import pytest
 from click.testing import CliRunner
 
-from stead.hosts.build import PlanChoice
+from stead.cli.project import settings
+from stead.files.project_file import Project
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.preflight import Survey
 from stead.project import up
-from stead.project.cli import settings
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.steps import connect
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError

@@ -3,9 +3,9 @@
 import pytest
 
 from hart.runtime.local_files import find_data_paths
+from stead.files.project_file import Project
 from stead.hosts.login import Login
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project.data_rules import reject_split_data
 from steadlib.errors import ConflictError
 

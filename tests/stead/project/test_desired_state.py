@@ -7,11 +7,11 @@ of the script that inspects a host before a deployment.
 import pytest
 from msgspec.structs import replace
 
+from stead.files.project_file import Project
 from stead.hosts import preflight
 from stead.hosts.login import Login
 from stead.project import data_rules, desired_state
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project.stored_options import read_options
 from steadlib.errors import ConflictError, SteadError
 from supervisor.model.messages.service import LoadOptions

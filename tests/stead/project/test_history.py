@@ -8,10 +8,10 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from stead.cli.project.releases import build_rows
 from stead.clones import is_outdated_clone
+from stead.files.project_file import Project
 from stead.project import history
-from stead.project.cli.releases import build_rows
-from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.messages import to_plain
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State

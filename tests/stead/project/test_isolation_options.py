@@ -7,10 +7,10 @@ An isolated service runs as its own user, and its port is closed except to the n
 import pytest
 
 from stead.environments import PRODUCTION
+from stead.files.project_file import parse
 from stead.project import desired_state
 from stead.project.agent import projects
 from stead.project.agent_protocol.operations import SaveRecord
-from stead.project.configuration.project_file import parse
 from stead.project.hosts import Hosts
 from stead.project.steps.application import require_supported_settings
 from stead.project.stored_options import format_options

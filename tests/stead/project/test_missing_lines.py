@@ -5,8 +5,8 @@ import copy
 import pytest
 from msgspec import UNSET
 
+from stead.files.project_directory import find_project
 from stead.hosts.protocol import ABILITIES
-from stead.project.configuration.project_directory import find_project
 from stead.project.hosts import Hosts
 from stead.project.steps import missing_lines
 from steadlib.errors import ErrorCode

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from stead.clones import run_git
+from stead.files.project_directory import find_project
 from stead.project.commit import describe_working_tree
-from stead.project.configuration.project_directory import find_project
 from stead.project.steps import states
 from steadlib.errors import ConflictError
 from supervisor.features.projects.record import Member, Record, State

@@ -11,8 +11,8 @@ from hart.package_patch import restore_package
 from hart.root import Root
 from hart.target import host_target
 from stead.agent import builds_and_transfers
+from stead.hosts import package_delivery
 from stead.hosts.operations import WritePatched
-from stead.project.steps import packages
 from steadlib.limits import MIB
 from tests.support.packages.building import build_block_package, trust
 
@@ -41,7 +41,7 @@ def test_a_server_that_another_project_has_installed_is_sent_as_a_patch(tmp_path
     artifact = SimpleNamespace(ident=str(wanted), path=str(path), size=len(content))
     inventories = {host: SimpleNamespace(installed=[str(installed)])}
 
-    assert packages.send_patch(builder, artifact, inventories, path) == [host]
+    assert package_delivery.send_patch(builder, artifact, inventories, path) == [host]
     patch = received[str(installed)]
     assert len(patch) < len(content) / 100
     assert b"".join(restore_package(io.BytesIO(patch), tree.get(installed).path)) == content

@@ -3,7 +3,7 @@
 import pytest
 
 from hart.runtime.postgresql_variant import parse_plan_name
-from stead.project.configuration.project_file import parse
+from stead.files.project_file import parse
 from stead.project.postgresql_rules import choose_target
 from steadlib.errors import ConflictError, FormatError
 

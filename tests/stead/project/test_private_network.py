@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 import pytest
 from msgspec.structs import replace
 
+from stead.files.project_file import Project
 from stead.hosts import tunnels
 from stead.project import recovery
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.steps import backing_services, operators, private_network
 from stead.project.steps.cutover import Cutover

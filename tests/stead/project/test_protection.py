@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.files.project_file import Project
 from stead.hosts import nftables
 from stead.hosts.login import Login
 from stead.project import protection
-from stead.project.configuration.project_file import Project
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 from supervisor.model.messages.service_status import IsolationNotice, ServiceRow
 from tests.support.errors import raises_error

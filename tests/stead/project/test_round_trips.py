@@ -8,12 +8,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from stead.files.project_directory import find_project
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.protocol import ABILITIES, Response
 from stead.project import snapshot, up
 from stead.project.agent import main
 from stead.project.agent_protocol import operations
-from stead.project.configuration.project_directory import find_project
 from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import NotFoundError, UnavailableError

@@ -10,11 +10,11 @@ import pytest
 
 from stead.cli.fleet.reboot import select_jobs
 from stead.cli.main import command_tree
+from stead.files.project_file import Project
 from stead.hosts import running_jobs
 from stead.hosts.reboot import reboot_hosts
 from stead.hosts.running_jobs import Scope
 from stead.project import job_scopes
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Host
 from stead.project.snapshot import Snapshots
 from steadlib.errors import ErrorCode, UnavailableError

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from hart.toml import dumps
 from stead.environments import PRODUCTION
+from stead.files.project_file import ENVIRONMENT_KEYS, SERVICE_SETTINGS, parse
 from stead.project import desired_state
-from stead.project.configuration.project_file import ENVIRONMENT_KEYS, SERVICE_SETTINGS, parse
 from stead.project.steps import application
 from stead.project.stored_options import format_options, read_options
 from steadlib.errors import FormatError, ServiceError

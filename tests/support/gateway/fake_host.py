@@ -41,7 +41,7 @@ from supervisor.gossip.messages import Address, MemberHealth, MemberId
 from supervisor.gossip.presets import LOCAL
 from supervisor.gossip.records.records import Records
 from supervisor.gossip.wire.codec import Codec
-from supervisor.health.depot_checks import DepotCheck
+from supervisor.health.depot_checks import DepotChecks
 from supervisor.holder.client.connection import HolderClient
 from supervisor.model.cloud import Clouds
 from supervisor.model.groups.census import Census, GroupMember, Sys
@@ -142,7 +142,7 @@ class FakeHost:
                 Recorder(self.host, self.rollouts),
                 Sampler(self.host),
                 DataKeeper(self.host),
-                DepotCheck(),
+                DepotChecks(self.host),
             ]
         )
         self.aws = Aws(self.environ)

@@ -14,6 +14,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
+from stead.cli.project.engine import ENGINE_VARIABLE
 from supervisor.base import clock
 from tests.support import forked
 from tests.support.lab.lab import Lab
@@ -44,7 +45,7 @@ class Laptop:
         inherited_env = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith(("STEAD_", "HAB_", "GIT_"))
+            if name == ENGINE_VARIABLE or not name.startswith(("STEAD_", "HAB_", "GIT_"))
         }
         git_env = {
             f"GIT_{role}_{part}": person

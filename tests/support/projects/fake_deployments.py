@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from stead.files.project_directory import find_project
 from stead.hosts.replies import Artifact
 from stead.project import snapshot, up
-from stead.project.configuration.project_directory import find_project
 from stead.project.steps import connect
 from tests.support.projects.fake_agent import DOMAIN, FIRST_RELEASE
 from tests.support.projects.fake_ring import FakeRing

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stead.project.configuration.project_file import parse
+from stead.files.project_file import parse
 
 BASE = 'name = "shop"\nhosts = ["me@web1", "me@web2"]\ndomains = ["shop.test", "www.shop.test"]\n'
 

@@ -9,9 +9,8 @@ from hart.installed.tree import InstalledPackage
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.agent import builds_and_transfers
 from stead.agent.channel import Channel
-from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts
+from stead.hosts.operations import ImportKey, InstallFiles, ListArtifacts, MarkSent
 from stead.project.agent import keys, projects
-from stead.project.agent_protocol import operations
 from steadlib.errors import NotFoundError
 from steadlib.files import make_dirs
 from supervisor.backups import databases
@@ -41,7 +40,7 @@ def install(release: str, directory: Path, channel: Channel) -> list[str]:
     for name in key_names:
         keys.import_key(ImportKey((directory / f"{name}.pub").read_bytes()))
     names = [Path(artifact.path).name for artifact in artifacts]
-    projects.mark_sent(operations.MarkSent(names))
+    projects.mark_sent(MarkSent(names))
     make_dirs(Path(PACKAGES_DIR), mode=0o700)
     paths = [str(link(name, [directory], Path(PACKAGES_DIR))) for name in names]
     builds_and_transfers.install_files(InstallFiles(paths), channel)

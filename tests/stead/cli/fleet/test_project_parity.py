@@ -19,9 +19,9 @@ from stead.cli.fleet_commands import CommandLine
 from stead.cli.fleet_selection import run_for_fleet
 from stead.cli.index import VERBS, load
 from stead.files.fleet_file import parse_fleet_file
+from stead.files.project_file import ENVIRONMENT_KEYS, parse
 from stead.plan.ring_state import RingState
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.project_file import ENVIRONMENT_KEYS, parse
 from stead.project.desired_state import build_config_changes, build_spec, list_needed_services
 from stead.project.hosts import Hosts
 from steadlib.errors import ConflictError, ErrorCode
@@ -182,7 +182,7 @@ COUNTERPARTS = {
 COMMANDS = [
     name
     for name, entry in VERBS.items()
-    if entry["target"].startswith("stead.project.cli.") and not entry.get("hidden")
+    if entry["target"].startswith("stead.cli.project.") and not entry.get("hidden")
 ]
 
 

@@ -9,9 +9,8 @@ from builder.workspace.installed import lock_releases
 from hart.installed.tree import InstalledTree
 from hart.root import Root
 from stead.agent.old_builds import delete_old_builds
-from stead.hosts.operations import TidyBuilds
+from stead.hosts.operations import MarkSent, Prune, TidyBuilds
 from stead.project.agent import projects
-from stead.project.agent_protocol.operations import MarkSent, Prune
 from tests.support.depot.simulator import ident, key_of, make_package
 
 

@@ -10,13 +10,13 @@ from unittest.mock import Mock
 import pytest
 
 from stead.bundle.parts import BASE, PROXY, TUNNEL
+from stead.files.project_file import Project
 from stead.hosts import local_state
 from stead.hosts.bundles import builds, upload
 from stead.hosts.local_state import Archive
 from stead.hosts.login import Login
 from stead.hosts.preflight import Survey
 from stead.project.bundles.programs import plan_installs
-from stead.project.configuration.project_file import Project
 from steadlib.errors import BuildError, NotFoundError, StorageError
 
 OLDER, CURRENT, NEWER = "20260101000000", "20260202000000", "20260303000000"

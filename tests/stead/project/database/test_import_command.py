@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from stead.project.cli import database
+from stead.cli.project import database
 from steadlib.errors import UsageError
 
 

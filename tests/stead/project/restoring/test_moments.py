@@ -2,9 +2,9 @@
 
 import pytest
 
+from stead.cli.project.backup import parse_target
+from stead.files.project_file import Project
 from stead.hosts import restore_time
-from stead.project.cli.backup import parse_target
-from stead.project.configuration.project_file import Project
 from stead.project.restoring import moments
 from steadlib.errors import ConflictError, NotFoundError, UsageError
 from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State

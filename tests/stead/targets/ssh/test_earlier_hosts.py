@@ -132,7 +132,7 @@ def test_a_host_that_was_only_set_up_has_no_ring_to_replace(
     connections.try_each = lambda work, entries, **_: list(map(work, entries))
     connections.survey.return_value = survey(keys="shop-1", supervisor="active")
     state = replace(RingState.build_empty("shop").fleet, revision=revision)
-    connections.open_member.return_value.send.return_value = state
+    connections.read_fleet.return_value = state
     monkeypatch.setattr(setup, "Connections", lambda *_, **__: connections)
 
     assert bool(setup.Setup(connections, assume_yes=False).plan_replacement()) == is_replaced

@@ -13,6 +13,7 @@ from stead.targets.ssh import private_network
 from stead.targets.ssh.private_network import SshNetwork
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.features.private_network.rules import Link
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
 from tests.support.projects.fake_ring import FakeRing
 
@@ -33,7 +34,7 @@ def connect(ring):
     survey = Mock()
     survey.system.program_idents = [f"{TUNNEL_PACKAGE}/1/20260101000000"]
     setup = Mock(surveys=dict.fromkeys(hosts, survey))
-    setup.fleet.directory = ring.directory
+    setup.fleet.directory, setup.fleet.owner = ring.directory, FLEET_FILE
     connections = setup.connections
     connections.former_members, connections.open_member = {}, hosts.get
     connections.open_contact.return_value = ring.hosts[0]

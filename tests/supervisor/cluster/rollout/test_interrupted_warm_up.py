@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
+from stead.files.project_file import Project
 from stead.project import desired_state, stored_options
-from stead.project.configuration.project_file import Project
 from supervisor.base import clock
 from supervisor.model.spec.update_policy import DEFAULT_POLICY
 from supervisor.service.zero_downtime import memory

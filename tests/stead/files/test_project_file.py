@@ -7,9 +7,9 @@ import tomllib
 
 import pytest
 
+from stead.files import project_directory
+from stead.files.project_file import derive_project_name, parse, with_values
 from stead.hosts.login import Login
-from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import derive_project_name, parse, with_values
 from steadlib.errors import InputError, NotFoundError
 from supervisor.model.backups.backup_location import BackupPlace
 

@@ -8,15 +8,15 @@ from urllib.parse import urlsplit
 import click
 
 from hart.config.secret_generation import generate_secret
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
+from stead.cli.project.settings import read_secret
 from stead.environments import format_project_command
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.ring import wait_for_replication
 from stead.project.agent_protocol.operations import StoreSecrets, TryWebhook
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
-from stead.project.cli.settings import read_secret
 from stead.project.hosts import Host
 from stead.project.steps import settings
 from steadlib.cli import declare

@@ -13,7 +13,9 @@ import click
 from click import Context
 from msgspec.structs import replace
 
+from stead.cli.project.options import env_option
 from stead.environments import with_caller
+from stead.files import project_directory
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
@@ -29,8 +31,6 @@ from stead.hosts.operations import ReadLogs
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.preflight import PROGRAM
 from stead.project import job_scopes
-from stead.project.cli.options import env_option
-from stead.project.configuration import project_directory
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, operators, states
 from stead.project_location import PROJECT_FILE

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
+from stead.cli.project.operate import connect_hosts, host_option
+from stead.cli.project.options import env_option
 from stead.hosts.dashboard import forward_dashboard
-from stead.project.cli.operate import connect_hosts, host_option
-from stead.project.cli.options import env_option
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
 

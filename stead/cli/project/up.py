@@ -7,12 +7,13 @@ import os
 import click
 
 from hart.ident import Ident
+from stead.cli.project.engine import uses_fleet_engine
+from stead.cli.project.options import env_option, hosts_option
+from stead.files import project_directory
 from stead.hosts import running_jobs
-from stead.hosts.build import PlanChoice
+from stead.hosts.build_source import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
-from stead.project.cli.options import env_option, hosts_option
-from stead.project.configuration import project_directory
 from stead.project.database import upgrade
 from stead.project.up import Request, Result
 from stead.project.up import up as bring_up
@@ -21,6 +22,11 @@ from steadlib.cli.console import say, show_json, show_lines
 from steadlib.cli.invocation import describe_running_time
 from steadlib.cli.options import json_option
 from steadlib.errors import UsageError
+from steadlib.limits import FLEET_WAIT_S
+lazy from stead.apply.confirmation import has_terminal
+lazy from stead.apply.options import ApplyOptions
+lazy from stead.apply.packages.releases import BuildOptions
+lazy from stead.cli.project.deploying import deploy
 
 
 @declare.command(
@@ -136,8 +142,25 @@ def up(
     )
     if image.startswith(("/", "./", "../")):  # The builder works in the project's directory.
         image = f"./{os.path.relpath(image, checkout.path)}"
+    choice = PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox)
+    if uses_fleet_engine():
+        options = ApplyOptions(
+            root=None,
+            dry_run=False,
+            yes=yes,
+            can_prompt=has_terminal(),
+            as_json=False,
+            wait_s=FLEET_WAIT_S,
+            retry=True,
+            requires_upgrade=True,
+            builds=BuildOptions(
+                refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
+            ),
+        )
+        show_result(deploy(checkout, options), as_json=as_json)
+        return
     request = Request(
-        plan_choice=PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox),
+        plan_choice=choice,
         should_refresh=refresh,
         job_wait_s=wait_s,
         assume_yes=yes,

@@ -8,14 +8,14 @@ from typing import BinaryIO
 
 import click
 
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.hosts import running_jobs
 from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import yes_option
 from stead.project import job_scopes
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import operators, settings
 from steadlib.cli import declare

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from stead.cli.project.operate import connect_hosts, no_service_argument
+from stead.cli.project.options import env_option
 from stead.hosts.options import show_equivalent_command
-from stead.project.cli.operate import connect_hosts, no_service_argument
-from stead.project.cli.options import env_option
 from stead.project.health.examination import (
     Examination,
     examine,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.hosts import site_commands
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
 from stead.project.health import inside
 from stead.project.hosts import Hosts
 from stead.project.steps import web

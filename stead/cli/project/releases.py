@@ -7,14 +7,14 @@ from typing import Any
 import click
 from msgspec import Struct
 
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.hosts.certificates import list_certificates
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command
 from stead.hosts.ring import encode_config
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
 from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts

@@ -13,7 +13,12 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option, hosts_option
+from stead.cli.project.up import show_result
 from stead.environments import format_project_command
+from stead.files import project_directory
+from stead.files.project_file import Project
 from stead.hosts import restore_time, running_jobs
 from stead.hosts.backup_copy import read_catalog, update_copy
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
@@ -21,11 +26,6 @@ from stead.hosts.local_backup_keys import save_local_key
 from stead.hosts.operations import RunJob
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option, hosts_option
-from stead.project.cli.up import show_result
-from stead.project.configuration import project_directory
-from stead.project.configuration.project_file import Project
 from stead.project.hosts import Hosts
 from stead.project.recovery import restore_project
 from stead.project.restoring import moments, plan

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import ForgetKeys
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome, show_rows
 from steadlib.cli.options import json_option

@@ -14,15 +14,16 @@ from typing import Final
 import click
 
 from hart.config.secret_generation import generate_secret
+from stead.cli.project.operate import connect_hosts
+from stead.cli.project.options import env_option
 from stead.environments import format_project_command
+from stead.files import project_directory
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.plan_files import PLAN_PATHS
 from stead.hosts.ring import encode_config
 from stead.hosts.ssh import is_interactive
-from stead.project.cli.operate import connect_hosts
-from stead.project.cli.options import env_option
-from stead.project.configuration import project_directory, variables
+from stead.project.configuration import variables
 from stead.project.configuration.development_values import find_unfit
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, missing_lines, settings, states

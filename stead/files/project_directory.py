@@ -8,9 +8,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from stead.environments import FLEET_FILE
+from stead.files import project_file
+from stead.files.project_file import Project
 from stead.hosts.login import Login
-from stead.project.configuration import project_file
-from stead.project.configuration.project_file import Project
 from stead.project_location import PROJECT_FILE, find_project_path
 from steadlib.errors import InputError, NotFoundError, UsageError
 from steadlib.files import read_text, write_atomic

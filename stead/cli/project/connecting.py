@@ -1,0 +1,94 @@
+"""Reach the ring of a project, and translate `stead.toml` for the state of that ring.
+
+A project joins the ring that its hosts are in. Its *owner* is its environment, to whose part of the
+ring every request refers. An *entry* names a host in the translated file, as in `root@web1`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from hart.runtime.backing_services import BACKING_SERVICES
+from stead.apply.ring import Ring
+from stead.files.fleet_file import FleetFile
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_translation import Circumstances, get_server_role, translate
+from stead.hosts.login import Login
+from stead.plan.isolation_defaults import choose_protection
+from stead.plan.ring_state import RingState
+from stead.targets.ssh.client import SshClient
+from stead.targets.ssh.connections import Connections
+from steadlib.errors import NotFoundError, SteadError
+
+NEW_RING: Final = "stead"  # The name of a ring that a project creates.
+
+
+class OpenProject(NamedTuple):
+    """A deployed project. `fleet` is the translation of its file, without a new build's servers."""
+
+    checkout: ProjectDirectory
+    fleet: FleetFile
+    connections: Connections
+    ring: Ring
+    state: RingState
+
+
+@contextmanager
+def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
+    """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
+    project = checkout.project
+    with Connections(translate(project, checkout.path, Circumstances())) as connections:
+        connections.choose_contact(connections.entries)
+        ring = Ring(SshClient(connections), connections.fleet.owner)
+        state = ring.fetch_state()
+        declared = state.fleet.declaration.services.get(project.service)
+        if declared is None:
+            raise NotFoundError(
+                project.service, "is not deployed", next=project.format_command("up")
+            )
+        binds = tuple(bind.name for bind in declared.parse().binds)
+        connections.fleet = translate_for_ring(checkout, state, binds)
+        yield OpenProject(checkout, connections.fleet, connections, ring, state)
+
+
+def find_ring_name(connections: Connections) -> str:
+    """Return the name of the ring that the hosts are in, or else that of a new one."""
+    first = connections.entries[0]
+    with suppress(SteadError):
+        connections.open_member(first)
+        return connections.ring_name
+    connections.close_agent(first)  # It must not outlive an upgrade.
+    key_names = set[str]()
+    connections.try_each(lambda entry: key_names.update(connections.survey(entry).ring_keys))
+    return min((name.rpartition("-")[0] for name in key_names), default=NEW_RING)
+
+
+def translate_for_ring(
+    checkout: ProjectDirectory, state: RingState, binds: tuple[str, ...]
+) -> FleetFile:
+    """Translate the file. `binds` has the names of the application's binds."""
+    circumstances = Circumstances(
+        ring=state.fleet.ring,
+        binds=tuple(sorted(BACKING_SERVICES.keys() & binds)),
+        data_host=_find_data_host(checkout, state),
+    )
+    draft = translate(checkout.project, checkout.path, circumstances)
+    is_isolated = choose_protection(draft, state).isolate
+    return translate(
+        checkout.project, checkout.path, replace(circumstances, is_isolated=is_isolated)
+    )
+
+
+def _find_data_host(checkout: ProjectDirectory, state: RingState) -> Login | None:
+    """Return the file's host that has the servers. Another order of `hosts` does not move them."""
+    server_roles = set(map(get_server_role, BACKING_SERVICES))
+    labels = {
+        Login.parse(entry).label
+        for entry, host in state.fleet.declaration.hosts.items()
+        if not server_roles.isdisjoint(host.roles)
+    }
+    return next((login for login in checkout.project.hosts if login.label in labels), None)

@@ -1,0 +1,91 @@
+"""Deploy a project: translate `stead.toml` into a fleet file, and apply that like any other.
+
+The file is translated twice. The first translation has only the application, and sets up the hosts.
+The second one has the servers that the plan binds, and the choices that the ring has recorded.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import redirect_stdout
+
+from msgspec.structs import replace
+
+from stead.apply.main_flow import apply_to_target
+from stead.apply.options import ApplyOptions
+from stead.apply.outdated_checkout import find_clone
+from stead.apply.packages.building import BuildJob
+from stead.apply.packages.source_hash import lacks_plan
+from stead.apply.service_summary import list_other_addresses
+from stead.apply.target import Target
+from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.files.fleet_file import FleetFile
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_translation import Circumstances, translate
+from stead.plan.ring_state import RingState
+from stead.project.steps.build import preview_package
+from stead.project.up import Result
+from stead.targets.ssh.apply import open_target, require_upgraded_hosts
+from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.setup import Setup
+from steadlib.errors import ConflictError
+
+
+def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
+    """Set up the hosts, build and apply. Only the caller writes to standard output."""
+    project = checkout.project
+    with (
+        redirect_stdout(sys.stderr),
+        Connections(translate(project, checkout.path, Circumstances())) as connections,
+    ):
+        connections.fleet = replace(connections.fleet, name=find_ring_name(connections))
+        setup = Setup(connections, assume_yes=options.yes)
+        target = open_target(setup, options, store_ring_key=None)
+        assert isinstance(target, Target)  # Only a dry run has none.
+        state = target.ring.fetch_state()
+        _refuse_unconverted(checkout, state)
+        if not state.fleet.revision:
+            checkout.save()  # If the build stops, its advice needs the hosts.
+        _provide_plan(target, state, options)
+        options = replace(options, clone=find_clone(str(connections.fleet.path)))
+        binds = tuple(preview_package(checkout.path).binds)
+        fleet = translate_for_ring(checkout, state, binds)
+        connections.fleet = target.machines.fleet = fleet
+        apply_to_target(target, fleet, options)
+        checkout.save()
+        require_upgraded_hosts(setup, options)
+        return _build_result(checkout, fleet, target.ring.fetch_state())
+
+
+def _refuse_unconverted(checkout: ProjectDirectory, state: RingState) -> None:
+    service = checkout.project.service
+    is_foreign = service in state.list_foreign_services()  # The plan names its owner.
+    if state.get_group(checkout.project.group).members and not (state.fleet.revision or is_foreign):
+        raise ConflictError(service, "already runs without a declaration")
+
+
+def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> None:
+    """Generate the application's plan, or let it follow --image or --native, to learn its binds."""
+    fleet, builds = target.machines.fleet, options.builds
+    ((name, plan),) = ((name, plan) for name, plan in fleet.plans.items() if not plan.is_shipped)
+    systems = {
+        entry: state.members[member_id].system
+        for entry, member_id in target.setup.member_ids.items()
+        if member_id in state.members
+    }
+    architecture = min(system.target for system in systems.values())
+    if not builds.pinned and (builds.choice.changes_plan or lacks_plan(plan, architecture)):
+        job = BuildJob(fleet, target.machines, name, architecture, systems, choice=builds.choice)
+        job.open_builder(builds.accepted, (), sandbox=builds.sandbox).prepare_plan()
+
+
+def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: RingState) -> Result:
+    project, source = checkout.project, state.fleet.history[-1].checkout
+    return Result(
+        service=project.service,
+        release=str(state.fleet.declaration.services[project.service].parse().ident),
+        commit=source.commit if source is not None else None,
+        has_uncommitted_changes=source is not None and source.dirty,
+        hosts=list(map(str, project.hosts)),
+        addresses=list_other_addresses(fleet, changed=()),
+    )
