@@ -172,7 +172,10 @@ def find_invalid_groups(
             remedy = "correct the file and apply it again"
             if missing_binds := verdicts[group].missing_binds:
                 remedy = _suggest_binds(fleet, group.partition(".")[0], missing_binds)
-            yield ConfigError(place, error, next=remedy)
+            invalid = ConfigError(place, error, next=remedy)
+            if missing_keys := verdicts[group].missing_keys:
+                invalid.data["missing_keys"] = missing_keys
+            yield invalid
 
 
 def _suggest_binds(fleet: FleetFile, service: str, missing_binds: Sequence[str]) -> str:

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.files import variables
 from stead.files.project_file import Project
 from stead.hosts.login import Login
-from stead.project.configuration import variables
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.features.projects.record import State

@@ -29,6 +29,7 @@ class WantedGroup(Struct, frozen=True, kw_only=True):
     interim_configs: tuple[str, ...] = ()  # What it gets in the rounds before `config`.
     is_hurried: bool = False  # Whether requests fail until it has a new shared secret.
     is_overlapping: bool = False  # Whether all hosts can run the new release beside the old one.
+    has_variables: bool = False  # Whether a difference in a key that no file owns is an edit too.
 
     @property
     def group(self) -> ServiceGroup:
@@ -41,9 +42,11 @@ def compare_edit(view: FleetView, wanted: WantedGroup) -> GroupEdit:
     is_same_kind = is_declared and (record.declared_spec is None) == (wanted.spec is None)
     current = record.current_config
     has_other_config = bool(current.read_error) or not is_same_config(current.text, wanted.config)
+    has_other_settings = is_edited(record, wanted.spec, wanted.config, wanted.scope)
+    has_other_variables = wanted.has_variables and has_other_config
     return GroupEdit(
         standing=view.compare(wanted.name).standing if is_declared else None,
-        is_edited=not is_same_kind or is_edited(record, wanted.spec, wanted.config, wanted.scope),
+        is_edited=not is_same_kind or has_other_settings or has_other_variables,
         differs=has_other_config or record.has_outdated_hosts or _has_other_spec(view, wanted),
     )
 

@@ -21,6 +21,7 @@ from supervisor.fleet import (
     former_projects,  # noqa: F401
     group_validation,  # noqa: F401
     postgresql_collation,  # noqa: F401
+    project_edits,  # noqa: F401
     publisher,
     restore_handlers,  # noqa: F401 (This registers them.)
     ring_inspection,  # noqa: F401

@@ -96,6 +96,7 @@ class GroupRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     after: tuple[str, ...] = ()  # The groups that must change before it, besides those it binds.
     is_hurried: bool = False  # Whether requests fail until it has the secrets of other groups.
     is_overlapping: bool = False  # Whether all hosts can run the new release beside the old one.
+    has_variables: bool = False  # Whether a difference in a key that no file owns is an edit too.
 
 
 class PublishFleet(Request[int], tag="fleet publish"):

@@ -115,6 +115,7 @@ class GroupVerdict(Struct, kw_only=True):
     config: str  # The draft's configuration, with the types that the schema declares.
     error: str = ""
     missing_binds: list[str] = []  # The required binds whose absence is the error.
+    missing_keys: list[str] = []  # The same for the required keys of the configuration.
     unchecked_reason: str = ""  # Why the package could not be read.
     misspelt_keys: dict[str, str] = {}  # The unknown keys that resemble a default, with that one.
     unknown_keys: list[str] = []  # Those at the top level without a default or a schema.

@@ -49,6 +49,7 @@ from supervisor.fleet.core.document import FORMAT, Content, encode_document, rev
 from supervisor.fleet.core.host_reports import read_report
 from supervisor.fleet.core.owner_lookup import list_owners
 from supervisor.fleet.core.owners import FLEET_FILE, PROJECTS_MAX, describe_revision
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.core.release_choice import GroupState, list_candidates
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_edits import WantedGroup
@@ -58,6 +59,7 @@ from supervisor.fleet.messages import (
     StageConfigs,
     build_format_error,
 )
+from supervisor.fleet.project_states import record_revision
 from supervisor.fleet.revision_building import PausedRestore, Publication
 from supervisor.fleet.step_rollouts import StepRollouts
 from supervisor.model.groups.config import hash_text
@@ -104,7 +106,11 @@ async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback
 
 
 async def publish_checked(
-    host: Host, request: PublishFleet, say: ProgressCallback, paused: PausedRestore | None = None
+    host: Host,
+    request: PublishFleet,
+    say: ProgressCallback,
+    paused: PausedRestore | None = None,
+    command: Command = Command.UP,
 ) -> int:
     check_declaration(request.declaration, say)
     if request.groups is None and not request.dry_run:
@@ -120,7 +126,7 @@ async def publish_checked(
             revision = choose_revision(view, request.declaration)
             encode_body(revise(view.document, request.declaration, revision), request)
             return revision
-        revision = await publish(view, request, paused)
+        revision = await publish(view, request, paused, Command.RESTORE if paused else command)
         if host.records.is_locked:
             await permits.record(
                 host, request.declaration, view.declaration, view.other_declarations
@@ -154,7 +160,9 @@ def require_newest_format(view: FleetView, declaration: Declaration) -> None:
             raise build_format_error(member.label)
 
 
-async def publish(view: FleetView, request: PublishFleet, paused: PausedRestore | None) -> int:
+async def publish(
+    view: FleetView, request: PublishFleet, paused: PausedRestore | None, command: Command
+) -> int:
     """Write a revision unless the ring has the file, and return the current revision."""
     host, parent = view.host, view.document
     if request.declaration.defaults_version < view.declaration.defaults_version:
@@ -178,6 +186,8 @@ async def publish(view: FleetView, request: PublishFleet, paused: PausedRestore 
         refuse_further_project(view)
     revision = choose_revision(view, request.declaration)
     content = await publication.build_content(revision, list_releases(view, request, groups))
+    if view.owner != FLEET_FILE:
+        content = record_revision(view, content, revision, command)
     body = encode_body(replace(content, permits=signed), request)
     try:
         key = get_declaration_key(view.owner)
@@ -261,6 +271,7 @@ def read_groups(view: FleetView, request: PublishFleet) -> dict[str, WantedGroup
             interim_configs=interim_configs,
             is_hurried=name in requests and requests[name].is_hurried,
             is_overlapping=name in requests and requests[name].is_overlapping,
+            has_variables=name in requests and requests[name].has_variables,
         )
     return groups
 

@@ -46,7 +46,13 @@ def _find_near_keys(config: Config, defaults: Config, path: str = "") -> Iterato
 def reject_draft(draft: GroupDraft, error: SteadError) -> GroupVerdict:
     """Return the verdict for a draft whose check has raised an error."""
     missing_binds = cast("list[str]", error.data.get("missing_binds", []))
-    return GroupVerdict(config=draft.config, error=error.cause, missing_binds=missing_binds)
+    missing_keys = cast("list[str]", error.data.get("missing_keys", []))
+    return GroupVerdict(
+        config=draft.config,
+        error=error.cause,
+        missing_binds=missing_binds,
+        missing_keys=missing_keys,
+    )
 
 
 class ReleaseSettings:
@@ -96,7 +102,8 @@ class ReleaseSettings:
             check_binds(spec, self.metadata.binds)
         if problems:
             summary = "; ".join(f"{problem.key}: {problem.message}" for problem in problems[:5])
-            raise ConfigError(group, summary)
+            missing_keys = [problem.key for problem in problems if problem.is_missing]
+            raise ConfigError(group, summary, missing_keys=missing_keys)
         subject = f"service.toml of {self.metadata.ident}"
         tables = loads(self.metadata.service or "", thing=subject)
         processes = parse_processes(tables, new_privileges=None, subject=subject)

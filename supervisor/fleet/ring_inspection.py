@@ -30,6 +30,7 @@ from supervisor.fleet.core.declared_keys import (
     list_table_keys,
 )
 from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.planning_messages import (
     FindUnsavedData,
@@ -166,6 +167,9 @@ def list_file_keys(
     if standing is not None:
         # An unfinished or rolled back change leaves the group with the keys of an earlier file.
         is_behind = standing in (Standing.CHANGING, Standing.UNDONE)
+        entries = view.content.entries
+        if entries and entries[-1].command in (Command.SET, Command.ROLLBACK):
+            is_behind = False  # The keys that this change removes are a user's variables.
         return list_declared_keys(record, is_behind=is_behind)
     # A host reports the services that it manages, also while it has yet to unload them.
     member_ids = {member.sys.member_id for member in view.list_members(group)}

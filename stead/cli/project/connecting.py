@@ -38,13 +38,19 @@ class OpenProject(NamedTuple):
 
 
 @contextmanager
+def open_ring(checkout: ProjectDirectory) -> Iterator[tuple[Connections, Ring, RingState]]:
+    """Connect to the first host that responds, even if the project is not deployed yet."""
+    with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
+        connections.choose_contact(connections.entries)
+        ring = Ring(SshClient(connections), connections.fleet.owner)
+        yield connections, ring, ring.fetch_state()
+
+
+@contextmanager
 def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
-    with Connections(translate(project, checkout.path, Circumstances())) as connections:
-        connections.choose_contact(connections.entries)
-        ring = Ring(SshClient(connections), connections.fleet.owner)
-        state = ring.fetch_state()
+    with open_ring(checkout) as (connections, ring, state):
         declared = state.fleet.declaration.services.get(project.service)
         if declared is None:
             raise NotFoundError(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import redirect_stdout
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -19,6 +20,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
@@ -28,7 +30,7 @@ from stead.project.up import Result
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConflictError
+from steadlib.errors import ConfigError, ConflictError
 
 
 def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
@@ -51,10 +53,25 @@ def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
-        apply_to_target(target, fleet, options)
+        _apply_with_required_values(checkout, target, fleet, options)
         checkout.save()
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.fetch_state())
+
+
+def _apply_with_required_values(
+    checkout: ProjectDirectory, target: Target, fleet: FleetFile, options: ApplyOptions
+) -> None:
+    """Apply the file, and again after asking for the variables that the release requires."""
+    try:
+        apply_to_target(target, fleet, options)
+    except ConfigError as error:
+        if not (keys := cast("list[str]", error.data.get("missing_keys"))):
+            raise
+        changes = ask_for_required(checkout.project, keys, can_prompt=options.can_prompt)
+        readers = target.setup.member_ids.values()
+        VariableStore(checkout, target.ring, target.ring.fetch_state(), readers).change(changes)
+        apply_to_target(target, fleet, options)
 
 
 def _refuse_unconverted(checkout: ProjectDirectory, state: RingState) -> None:

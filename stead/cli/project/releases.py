@@ -5,17 +5,18 @@ from __future__ import annotations
 from typing import Any
 
 import click
-from msgspec import Struct
 
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
+from stead.cli.project.release_history import ReleaseRow, run_releases, run_rollback
+from stead.files import variables
 from stead.hosts.certificates import list_certificates
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command
 from stead.hosts.ring import encode_config
 from stead.project import history
 from stead.project.agent_protocol.operations import GetInventory
-from stead.project.configuration import variables
 from stead.project.health.examination import check_database_url, check_site, list_endpoints
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, missing_lines, settings, states
@@ -34,17 +35,6 @@ from supervisor.model.messages.deploy import (
     StartRollout,
 )
 from supervisor.model.verdict import Level
-
-
-class ReleaseRow(Struct, kw_only=True):
-    number: int | None  # A failed deployment has no number.
-    at: str
-    by: str
-    command: str
-    commit: str
-    release: str
-    changed: str
-    failed_after: list[ReleaseRow] = []  # The deployments that have failed in this state.
 
 
 def build_rows(record: Record, *, nests_failures: bool) -> list[ReleaseRow]:
@@ -86,6 +76,9 @@ def releases(environment: str, *, as_json: bool) -> None:
 
     Example:  stead releases
     """
+    if uses_fleet_engine():
+        run_releases(environment, as_json=as_json)
+        return
     with connect_hosts(environment, "stead rollout history GROUP") as hosts:
         if fork := hosts.describe_fork():
             warn(fork)
@@ -124,6 +117,9 @@ def rollback(number: int | None, environment: str, *, as_json: bool) -> None:
       stead rollback
       stead rollback 12
     """
+    if uses_fleet_engine():
+        run_rollback(environment, number, as_json=as_json)
+        return
     with connect_hosts(environment, "stead rollout rollback GROUP") as hosts:
         host = hosts.choose_running_host()
         application.require_adopted_release(hosts)

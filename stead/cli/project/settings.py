@@ -6,57 +6,45 @@ They are stored in the application's configuration. The variable NAME has the ke
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
-from getpass import getpass
-from pathlib import Path
-from typing import Final
+from collections.abc import Mapping
+from functools import partial
 
 import click
 
-from hart.config.secret_generation import generate_secret
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
-from stead.environments import format_project_command
-from stead.files import project_directory
+from stead.cli.project.variable_input import (
+    choose_empty_values,
+    collect_values,
+    refuse_bound_keys,
+    require_existing_keys,
+    show_changed_keys,
+    show_config,
+    skip_development_values,
+)
+from stead.files import project_directory, variables
 from stead.hosts.host import map_concurrently
 from stead.hosts.options import show_equivalent_command, yes_option
-from stead.hosts.plan_files import PLAN_PATHS
 from stead.hosts.ring import encode_config
-from stead.hosts.ssh import is_interactive
-from stead.project.configuration import variables
-from stead.project.configuration.development_values import find_unfit
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, claims, missing_lines, settings, states
 from stead.project.steps.build import preview_package
 from stead.project.steps.data import read_running_package
 from stead.project.steps.rollout_progress import follow_rollout
-from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
-from steadlib.cli.console import show_outcome, show_rows, warn
-from steadlib.cli.file_arguments import read_argument_bytes, read_argument_text
+from steadlib.cli.console import show_outcome, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import (
-    ConfigError,
     InputError,
     NotFoundError,
     ServiceError,
     UnavailableError,
-    UsageError,
 )
-from steadlib.files import read_text
-from steadlib.limits import PLAN_MAX, SECRET_MAX, TOML_MAX
-from steadlib.spelling import did_you_mean
-from steadlib.text import decode_secret_input
 from supervisor.base import clock
 from supervisor.model.messages.config import ApplyConfig
-from supervisor.model.secrets.stored_form import encode_secret
 from supervisor.model.secrets.versions import choose_next_version, name_version
-
-# The maximum number of names in the final message. The --json output lists all of them.
-LISTED_NAMES_MAX: Final = 20
-# Plans written by older versions of `stead plan init` export variables with this template, which
-# skips empty values.
-SKIP_EMPTY_TEMPLATE: Final = "{{#if this}}export {{sh @key}}={{sh this}}; {{/if}}"
+lazy from stead.cli.project.setting_variables import SetArguments, run_set
 
 
 @declare.command(
@@ -106,6 +94,10 @@ def set_values(
       stead set STRIPE_KEY
       stead set --from .env.production
     """
+    if uses_fleet_engine():
+        arguments = SetArguments(assignments, file, unset, generate=generate, yes=yes)
+        run_set(environment, arguments, as_json=as_json)
+        return
     from stead.hosts.plan_questions import record_answers  # This loads the builder.
 
     plain_values, secret_values, imported = collect_values(
@@ -125,7 +117,11 @@ def set_values(
         empty_imported_keys = [
             key for key in imported if key not in plain_values and key not in secret_values
         ]
-        plain_values |= choose_empty_values(hosts, plain_values, empty_imported_keys)
+        checkout = project_directory.find_project(environment)
+        read_config = partial(read_variables, hosts)
+        plain_values |= choose_empty_values(
+            checkout, read_config, plain_values, empty_imported_keys
+        )
         files = [os.path.relpath(file, hosts.project_dir)] if file else []
         if not (plain_values or secret_values or unset or imported):
             if file is None:
@@ -139,7 +135,7 @@ def set_values(
         application.require_adopted_release(hosts)
         application.await_rollout(hosts)
         missing_lines.require_data(hosts)
-        require_existing_keys(hosts, unset)
+        require_existing_keys(hosts.project, read_config(), unset)
         if (port := plain_values.get("port", "")).isdecimal():
             claims.reject_foreign_port(hosts, claims.read_claims(hosts), int(port))
         states.record_state(hosts, command="")
@@ -150,7 +146,12 @@ def set_values(
         record_answers(
             hosts.project_dir, hosts.project.environment, [*plain_values, *secret_values, *files]
         )
-        show_changed_keys(hosts, [*plain_values, *secret_values, *unset], as_json=as_json)
+        keys = [*plain_values, *secret_values, *unset]
+        show_changed_keys(hosts.project, keys, is_running=bool(hosts.running), as_json=as_json)
+
+
+def read_variables(hosts: Hosts) -> dict[str, object]:
+    return settings.read_applied_config(hosts.data_host, hosts.project.group)
 
 
 def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -> list[str]:
@@ -160,38 +161,11 @@ def find_bound_keys(hosts: Hosts, keys: set[str], imported: Mapping[str, str]) -
     names = running.connections if planned.connections is None else planned.connections
     given = {key.removeprefix("env.") for key in (*keys, *imported) if key.startswith("env.")}
     bound = sorted(given.intersection(names or ()))
-    if refused := [name for name in bound if f"env.{name}" not in imported]:
-        raise ConfigError(
-            ", ".join(refused),
-            "cannot be set, because [connections] in the plan supplies the value",
-            next="change that line and deploy; or remove it, and run this command again",
-        )
-    if bound:
-        warn(f"skipped {', '.join(bound)}, which [connections] in the plan supplies")
+    refuse_bound_keys(bound, imported)
     overridden = {*(running.connections or ()), *running.process_connections}
     if ignored := sorted(given.intersection(overridden).difference(bound)):
         warn(f"connections of the deployed plan take precedence over {', '.join(ignored)}")
     return [f"env.{name}" for name in bound]
-
-
-def skip_development_values(
-    project_dir: Path, file: str, imported: Mapping[str, str], environment: str
-) -> list[str]:
-    """Warn about unfit values. Return their keys if the file is imported on Stead's advice."""
-    from stead.hosts.plan_questions import asks_for  # This loads the builder.
-
-    keys = sorted(find_unfit(imported, Path(file).parent))
-    if not keys:
-        return []
-    names = ", ".join(key.removeprefix("env.") for key in keys)
-    problem = f"the file has development or example values for {names}"
-    if asks_for(project_dir, os.path.relpath(file, project_dir)):
-        command = format_project_command("set NAME", environment)
-        warn(f"{problem}, so these are skipped; if you need one: {command}")
-        return keys
-    command = format_project_command("set --unset NAME", environment)
-    warn(f"{problem}; to remove one: {command}")
-    return []
 
 
 def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts:
@@ -216,140 +190,6 @@ def connect_or_set_up(environment: str, *, has_values: bool, yes: bool) -> Hosts
         hosts.close()
         set_up()
     return connect_hosts(environment)
-
-
-def collect_values(
-    assignments: Sequence[str], file: str | None, environment: str, *, generate: bool
-) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
-    """Collect and validate the new values from the command line, the prompts and a .env file.
-
-    Return the plain values, the encoded secrets and the file's values, each by configuration key.
-    The secrets include the file's nonempty values.
-    """
-    plain_values, secret_values, prompted_keys = variables.classify_assignments(
-        assignments, environment
-    )
-    for key in secret_values:
-        warn(
-            f"{key} is stored as a secret, but its value may be in your shell history; "
-            "next time, pass only the name and enter the value at the prompt"
-        )
-    stdin_reads = len(prompted_keys) + (1 if file == "-" else 0)
-    if stdin_reads > 1 and not generate and not is_interactive():
-        raise UsageError(
-            "standard input",
-            "can provide the value of only one secret",
-            next=format_project_command("set --from FILE", environment),
-        )
-    imported = read_env_file(file) if file is not None else {}
-    if (
-        "env.DATABASE_URL" in imported
-        and project_directory.find_project(environment).project.database
-    ):
-        del imported["env.DATABASE_URL"]
-        warn(
-            "skipped DATABASE_URL, which points to the project's own database. "
-            f"To use a different database, remove `database` from {PROJECT_FILE}"
-        )
-    secret_values |= {key: value for key, value in imported.items() if value}
-    empty_hint = (
-        f"for an empty value: {format_project_command('set KEY=', environment)}; "
-        f"to remove it: {format_project_command('set --unset KEY', environment)}"
-    )
-    secret_values |= {
-        key: generate_secret(key) if generate else read_secret(key, empty_hint)
-        for key in prompted_keys
-    }
-    variables.validate_values({**imported, **plain_values, **secret_values})
-    encoded_secrets = {
-        key: encode_secret(value, f"the value of {key.removeprefix('env.')}")
-        for key, value in secret_values.items()
-    }
-    return plain_values, encoded_secrets, imported
-
-
-def require_existing_keys(hosts: Hosts, names: Sequence[str]) -> None:
-    """Raise NotFoundError unless each name is a key or a table in the current configuration."""
-    config = settings.read_applied_config(hosts.data_host, hosts.project.group)
-    current_keys = [key for key, _ in variables.list_for_display(config)]
-    for name in names:
-        bare_name = name.removeprefix("env.")
-        if not any(key == bare_name or key.startswith(f"{bare_name}.") for key in current_keys):
-            raise NotFoundError(
-                name,
-                f"is not set{did_you_mean(name, current_keys)}",
-                next=hosts.project.format_command("set"),
-            )
-
-
-def show_changed_keys(hosts: Hosts, keys: Sequence[str], *, as_json: bool) -> None:
-    names = [key.removeprefix("env.") for key in keys]
-    listed = ", ".join(names) if 0 < len(names) <= LISTED_NAMES_MAX else f"{len(names)} variables"
-    effect = (
-        f"is running with the changes to {listed}"
-        if hosts.running
-        else f"will get the changes to {listed} when it is deployed"
-    )
-    show_outcome({"changed": names}, f"{hosts.project.service} {effect}", as_json=as_json)
-
-
-def read_env_file(file: str) -> dict[str, str]:
-    values = variables.from_file(
-        read_argument_text(file, limit=TOML_MAX), "standard input" if file == "-" else file
-    )
-    if values.pop("env.PORT", None):
-        warn("skipped PORT, which is derived from the `port` setting")
-    return values
-
-
-def read_secret(key: str, empty_hint: str) -> str:
-    data = (
-        getpass(f"{key.removeprefix('env.')} (input hidden): ").encode()
-        if is_interactive()
-        else read_argument_bytes("-", limit=SECRET_MAX)
-    )
-    if not data.strip(b"\r\n"):
-        raise UsageError(f"the value of {key.removeprefix('env.')}", "is empty", next=empty_hint)
-    return decode_secret_input(data, "secret")
-
-
-def choose_empty_values(
-    hosts: Hosts, plain_values: Mapping[str, str], imported_keys: Sequence[str]
-) -> dict[str, str]:
-    """Return the empty variables from an imported file that should be set.
-
-    If the project's plan (its build recipe) does not pass empty variables to the application, skip
-    the imported ones with a warning, and raise ConfigError for any given on the command line.
-    """
-    command_line_keys = [
-        key for key, value in plain_values.items() if key.startswith("env.") and not value
-    ]
-    if not (command_line_keys or imported_keys):
-        return {}
-    plan = next((name for name in PLAN_PATHS if (hosts.project_dir / name).is_file()), None)
-    if plan is not None and SKIP_EMPTY_TEMPLATE in read_text(
-        hosts.project_dir / plan, limit=PLAN_MAX
-    ):
-        names = ", ".join(key.removeprefix("env.") for key in command_line_keys or imported_keys)
-        cause = f"does not pass empty variables to the application, so {names} cannot be set"
-        remedy = (
-            "remove {{#if this}} and its {{/if}} from the plan, and the empty entries under [env] "
-            f"from default.toml; then run {hosts.project.format_command('up')} and retry this "
-            "command"
-        )
-        if command_line_keys:
-            raise ConfigError(plan, cause, next=f"{remedy}. To remove a variable, use --unset")
-        warn(f"{plan} {cause}; next: {remedy}")
-        return {}
-    secrets = variables.map_keys_to_secret_names(
-        settings.read_applied_config(hosts.data_host, hosts.project.group)
-    )
-    if cleared := [key.removeprefix("env.") for key in imported_keys if key in secrets]:
-        warn(
-            f"overwriting the secrets {', '.join(cleared)} with empty values; to undo: "
-            f"{hosts.project.format_command('rollback')}"
-        )
-    return dict.fromkeys(imported_keys, "")
 
 
 def apply_changes(
@@ -415,12 +255,4 @@ def show_variables(hosts: Hosts, *, as_json: bool) -> None:
     host = hosts.running[0] if hosts.running else hosts.configured[0]
     show_equivalent_command(["config", "show", hosts.project.service], host.label)
     config = settings.read_applied_config(host, hosts.project.group)
-    rows = [{"key": key, "value": value} for key, value in variables.list_for_display(config)]
-    show_rows(
-        rows,
-        ("key", "value"),
-        as_json=as_json,
-        empty_message=(
-            f"no variables are set; next: {hosts.project.format_command('set')} KEY=VALUE"
-        ),
-    )
+    show_config(hosts.project, config, as_json=as_json)

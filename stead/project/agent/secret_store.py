@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stead.files import variables
 from stead.project.agent_protocol.operations import CompareSecrets, HideSecrets, StoreSecrets
-from stead.project.configuration import variables
 from supervisor.base import clock
 from supervisor.cli.backup.transfer import fetch_supervisor_entries
 from supervisor.client.local_supervisor import send

@@ -15,6 +15,7 @@ from msgspec import UNSET
 
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.files import variables
 from stead.hosts.plan_files import flatten
 from stead.hosts.ring import wait_for_replication
 from stead.project import desired_state
@@ -25,7 +26,6 @@ from stead.project.agent_protocol.operations import (
     StoreSecrets,
 )
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration import variables
 from stead.project.hosts import Hosts
 from stead.project.steps import settings
 from stead.project.steps.backing_services import DATABASE_URL_KEY, format_database_url

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from hart.config.secret_generation import generate_secret
 from hart.config.secret_names import is_internal_secret, is_secret
+from stead.files import variables
 from stead.hosts.ring import encode_config, wait_for_replication
 from stead.hosts.ssh import is_interactive
 from stead.project.agent_protocol.operations import CompareSecrets, ReadConfig, StoreSecrets
-from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts
 from steadlib.cli.console import say
 from steadlib.errors import ConfigError

@@ -19,6 +19,7 @@ from steadlib.messages import from_plain
 from supervisor.base.control.messages import Request
 from supervisor.features.incidents.messages import AddSilence, RemoveSilence
 from supervisor.features.restore.messages import StartRestore
+from supervisor.fleet.project_messages import RollBackProject
 from supervisor.model.messages.config import RevertConfig
 from supervisor.model.messages.deploy import (
     AbortRollout,
@@ -74,6 +75,9 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
         "{group} is rolling back",
         {"policy": {"max_unavailable": "1", "traffic_check": "off"}},
     ),
+    "roll back project": PageAction(
+        RollBackProject, ("owner", "expected_revision"), "{owner} is rolling back"
+    ),
     "skip": PageAction(
         SkipHost, (*ROLLOUT_FIELDS, "host"), "the rollout of {group} continues without {host}"
     ),
@@ -98,7 +102,7 @@ ACTIONS: Final[Mapping[str, PageAction]] = {
 }
 # `for_s` is a duration in seconds, and `expect` is the current version of a configuration. The
 # flags, `at`, `digest` and `without` are the options of a rollout restore (see `StartRestore`).
-NUMBER_FIELDS: Final = frozenset({"version", "expect", "for_s"})
+NUMBER_FIELDS: Final = frozenset({"version", "expect", "expected_revision", "for_s"})
 FLAG_FIELDS: Final = frozenset({"now", "despite", "undo"})
 OPTIONAL_FIELDS: Final = frozenset({"groups", "without", *FLAG_FIELDS})
 

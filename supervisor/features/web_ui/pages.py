@@ -66,7 +66,7 @@ from supervisor.features.web_base.context import (
     parse_number,
 )
 from supervisor.features.web_base.rendering import render_page, see_other, serve_static
-from supervisor.features.web_ui import configuration, group, live, logs, session
+from supervisor.features.web_ui import configuration, group, live, logs, project, session
 from supervisor.features.web_ui.actions import parse_action_form
 from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import GroupCount, count_instances
@@ -211,7 +211,7 @@ def _find_page(path: list[str]) -> Callable[[PageContext], Awaitable[Page]] | No
         case ["groups", name]:
             return lambda context: group.show(context, name)
         case ["projects", service]:
-            return lambda context: project_page.show(context, service)
+            return lambda context: show_project(context, service)
         case ["pipelines", origin, name]:
             return lambda context: pipeline_page.show(context, origin, name)
         case ["restore"]:
@@ -278,7 +278,9 @@ async def show_home(context: PageContext) -> Page:
         "declared": fleet.groups,
         "counts": group_list.counts,
         "other_drift": fleet.drift,
-        "projects": [service for service, _, _ in await load_projects(host)],
+        "projects": sorted(
+            {*project.list_projects(host), *(name for name, _, _ in await load_projects(host))}
+        ),
         "totals": hosts_overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
         "rollouts": rollout_groups[:PAGE_SIZE],
@@ -292,6 +294,12 @@ async def show_home(context: PageContext) -> Page:
         "chosen": host_filter,
         "more": "/?" + urlencode(next_page_params),
     }
+
+
+async def show_project(context: PageContext, service: str) -> Page:
+    if (declaration := project.list_projects(context.host).get(service)) is not None:
+        return await project.show(context, declaration)
+    return await project_page.show(context, service)
 
 
 def list_recent_changes(host: Host) -> list[ChangeLine]:

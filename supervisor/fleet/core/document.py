@@ -39,6 +39,7 @@ from supervisor.fleet.core.document_format_1 import (
     with_unknown_scopes,
 )
 from supervisor.fleet.core.owners import PROJECTS_MAX
+from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from supervisor.gossip.messages import Record
 from supervisor.gossip.records.digest import hash16
@@ -84,6 +85,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
         replaced_secrets: The earlier version of each GROUP:KEY that this revision has changed.
         earlier: The author, time and summary of the preceding revisions, oldest first.
         permits: In a locked ring, the operator's signed lists of who may run each group.
+        entries: A project's history of releases and variables, oldest first.
     """
 
     declaration: Declaration = Declaration()
@@ -96,6 +98,7 @@ class Content(Struct, frozen=True, kw_only=True, omit_defaults=True):
     replaced_secrets: dict[str, int] = {}
     earlier: tuple[FleetRevision, ...] = ()
     permits: tuple[Approval, ...] = ()
+    entries: tuple[Entry, ...] = ()
 
     @property
     def id(self) -> bytes:

@@ -47,3 +47,14 @@ def describe_revision(owner: str, revision: int) -> str:
 def name_fact(fact: str, owner: str) -> str:
     """Return the name under which a host publishes a fact about one owner's declaration."""
     return fact if owner == FLEET_FILE else f"{fact}/{owner}"
+
+
+def name_application(owner: str) -> str:
+    """Return the service of a project's application, such as `shop-staging`."""
+    return owner.replace(".", "-")
+
+
+def format_command(owner: str, arguments: str) -> str:
+    """Return a command line for the directory of a project."""
+    environment = owner.partition(".")[2]
+    return f"stead {arguments} --env {environment}" if environment else f"stead {arguments}"

@@ -51,7 +51,10 @@ def inspect_secrets(host: Host, group: ServiceGroup) -> dict[str, SecretFacts]:
 
 def list_obsolete(host: Host, group: str, declaration: Declaration) -> list[str]:
     secrets = inspect_secrets(host, ServiceGroup.parse(group))
-    return obsolete_values.list_obsolete(declaration, group, secrets)
+    configs = host.group_configs.list_stored(ServiceGroup.parse(group))
+    oldest_at = min((document.applied_at for document in configs), default=0.0)
+    of_variables = obsolete_values.list_obsolete_variables(declaration, group, secrets, oldest_at)
+    return sorted({*obsolete_values.list_obsolete(declaration, group, secrets), *of_variables})
 
 
 def find_stored_name(host: Host, declaration: Declaration, group: str, key: str) -> str:

@@ -6,6 +6,9 @@ key keeps the last few, so that `stead rollback` can return to them.
 A value that is newer than the declared one is never deleted, because a revision that has not
 reached this host may name it. If a command has left it behind, it goes after later rotations.
 
+A project's variables have no declared version. Such a value goes once no stored version refers to
+it, if it is older than all of those, and so cannot be waiting for its revision.
+
 Each rotation stores a key's value under a new, versioned name, which `split_name` takes apart. A
 value's *stamp* is the time at which it was set.
 """
@@ -15,7 +18,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import SecretFacts
+from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.model.secrets.versions import KEPT_VALUES, split_name
 
 
@@ -41,3 +46,20 @@ def list_obsolete(
         ]
         obsolete += [name for name in earlier[:-KEPT_VALUES] if not secrets[name].is_used]
     return obsolete
+
+
+def list_obsolete_variables(
+    declaration: Declaration,
+    group: str,
+    secrets: Mapping[str, SecretFacts],
+    oldest_config_at: float,
+) -> list[str]:
+    """Return the values of `stead set` to delete. The time is that of the oldest stored version."""
+    if declaration.owner == FLEET_FILE or declaration.find_service(group) is None:
+        return []
+    return [
+        name
+        for name, secret in sorted(secrets.items())
+        if split_name(name)[1] and not secret.is_used and secret.stamp < oldest_config_at
+        if not declaration.find_secret_name(group, name) and not is_certificate_secret(name)
+    ]

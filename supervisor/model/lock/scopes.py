@@ -18,6 +18,7 @@ WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
 FLEET_KEY: Final = "ring/fleet"  # The declaration of the fleet file.
 PROJECT_PREFIX: Final = "ring/project/"  # That of a project's environment follows this.
+PROJECT_EDITS: Final = ("project set", "project rollback")  # Each publishes a declaration.
 CONFIG: Final = ("config", "change")
 SECRETS: Final = ("secret/*", "removed-readers/*")
 CERTIFICATES: Final = ("certificates", "certificate/*", "secret/certificate*", "removed-readers/*")
@@ -97,6 +98,9 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
         return (*(f"group/{group}/{name}" for name in GROUP_SCOPES[command]), DELETIONS)
     if command == "fleet publish":
         return (_get_published_key(request), *RING_SCOPES[command], DELETIONS)
+    if command in PROJECT_EDITS:
+        key = PROJECT_PREFIX + str(request.get("owner"))
+        return (key, *RING_SCOPES["fleet publish"], DELETIONS)
     if command in RING_SCOPES:
         return (*RING_SCOPES[command], DELETIONS)
     if command == "restore":

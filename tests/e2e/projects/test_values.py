@@ -14,7 +14,7 @@ import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
-from stead.project.configuration.variables import SET_VARIABLES_MAX
+from stead.files.variables import SET_VARIABLES_MAX
 from tests.support import forked
 from tests.support.lab.deployments import FAST_ROLLOUT
 from tests.support.lab.lab import Lab

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import astuple
 
+from stead.files.variables import list_sensitive_values
 from stead.hosts.protocol import ABILITIES
 from stead.hosts.replies import PackageUpdate
 from stead.project.agent_protocol.replies import Package
-from stead.project.configuration.variables import list_sensitive_values
 from stead.project.protection import UnenforceableError
 from stead.project.steps import refresh, server_logins, settings
 from stead.project.steps.build import preview_package

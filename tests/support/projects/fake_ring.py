@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from stead.files import variables
 from stead.files.project_file import Project
 from stead.hosts.login import Login
 from stead.hosts.operations import ListVersions, ReadFile
@@ -18,7 +19,6 @@ from stead.hosts.plan_files import flatten
 from stead.hosts.program_services import TUNNEL_PACKAGE
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory
-from stead.project.configuration import variables
 from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import ServiceError

@@ -40,6 +40,8 @@ ROLLOUT_VERBS: Final = ("abort", "pause", "restore", "resume", "retry", "rollbac
 CLI_NAMES: Final = {
     **{name: f"svc {name.replace(' ', '-')}" for name in SERVICE_COMMANDS},
     "term": "sup term",
+    "project set": "set",
+    "project rollback": "rollback",
     **{f"deploy {verb}": f"rollout {verb}" for verb in ROLLOUT_VERBS},
     "deploy hold": "rollout freeze",
     "deploy lift": "rollout unfreeze",

@@ -3,8 +3,8 @@
 import pytest
 
 from hart.config.dotenv import LineProblem
-from stead.project.configuration import variables
-from stead.project.configuration.variables import SET_VARIABLES_MAX
+from stead.files import variables
+from stead.files.variables import SET_VARIABLES_MAX
 from steadlib.errors import FormatError, LimitError, UsageError
 from supervisor.gossip.records.records import RING_DOCUMENTS
 from supervisor.model.secrets.versions import choose_next_version

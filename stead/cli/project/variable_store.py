@@ -1,0 +1,161 @@
+"""Store a project's variables and secrets in its ring.
+
+A new value of a secret is encrypted on this machine and stored under a new name, where it affects
+nothing. One change then makes the configuration refer to all new values, so that one rollback
+reverts them.
+
+Before its first deployment, a project has no declaration. Its variables are then only stored as the
+configuration of its group, which that deployment keeps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from msgspec import Struct
+
+from hart.config.secret_names import is_secret
+from stead.apply.ring import Ring
+from stead.clones import get_deployer_name
+from stead.files import variables
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_file import Project
+from stead.hosts.ring import encode_config
+from stead.plan.configuration import read_config
+from stead.plan.ring_state import RingState
+from steadlib.cli import questions
+from steadlib.errors import ConfigError, ConflictError, InputError, SteadError, UsageError
+from steadlib.limits import FLEET_WAIT_S
+from supervisor.client.sealing import Readers, fetch_named_readers, seal_value
+from supervisor.fleet.messages import AwaitFleet
+from supervisor.fleet.project_messages import SetVariables
+from supervisor.fleet.secrets.messages import CompareFleetSecrets, StoreFleetSecret, hash_value
+from supervisor.fleet.secrets.rules import list_entitled_hosts
+from supervisor.gossip.keys.identity import seal_for
+from supervisor.model.messages.config import ApplyConfig, ChangeSecretReaders
+from supervisor.model.secrets.stored_form import encode_secret
+from supervisor.model.secrets.versions import choose_next_version, name_version
+
+
+class Changes(Struct, frozen=True, kw_only=True):
+    """New values by configuration key, and the keys to remove. Secrets have their stored form."""
+
+    plain: dict[str, str] = {}
+    secrets: dict[str, str] = {}
+    unset: tuple[str, ...] = ()
+
+
+class VariableStore:
+    """The variables of one project. `first_readers` are its hosts, if it is not declared yet."""
+
+    def __init__(
+        self,
+        checkout: ProjectDirectory,
+        ring: Ring,
+        state: RingState,
+        first_readers: Iterable[str] = (),
+    ) -> None:
+        self._ring, self._state, self._group = ring, state, checkout.project.group
+        self._author, self._facts = get_deployer_name(checkout.path), state.get_group(self._group)
+        declaration, service = state.fleet.declaration, checkout.project.service
+        self._is_declared = service in declaration.services
+        if self._is_declared:
+            entitled = list_entitled_hosts([declaration], self._group)
+            self._readers = entitled.intersection(state.members)
+        elif self._facts.members or service in state.list_foreign_services():
+            cause = "already runs on these hosts, but was not deployed from this project"
+            raise ConflictError(service, cause, next=checkout.project.format_command("up"))
+        else:
+            self._readers = frozenset(first_readers)
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self._facts.serving)
+
+    def read_config(self) -> dict[str, Any]:
+        return read_config(self._facts)
+
+    def change(self, changes: Changes) -> None:
+        """Store the changes, and wait until the application runs with them."""
+        kept = self._find_unchanged(changes.secrets)
+        version = choose_next_version(self._facts.secrets, self._state.facts.now)
+        added = {key: name_version(key, version) for key in changes.secrets if key not in kept}
+        values: dict[str, object] = dict(changes.plain)
+        for key, name in (kept | added).items():
+            values[key] = {"secret": f"ring:{self._group}/{name}"}
+        if (port := changes.plain.get("port", "")).isdecimal():
+            values["port"] = int(port)
+        body = encode_config(self._group, variables.unflatten(values))
+        try:
+            self._store_secrets({name: changes.secrets[key] for key, name in added.items()})
+            revision = self._submit(body, changes.unset)
+        except ConflictError, InputError:
+            self._delete_unused(added.values())
+            raise
+        if revision:
+            self._ring.send(AwaitFleet(revision=revision, wait_s=FLEET_WAIT_S))
+
+    def _submit(self, body: bytes, unset: tuple[str, ...]) -> int:
+        """Return the revision that has the change, or 0 if the project is not declared."""
+        if not self._is_declared:
+            self._ring.send(ApplyConfig(group=self._group, body=body, unset=list(unset), wait_s=0))
+            return 0
+        revision = self._state.fleet.revision
+        request = SetVariables(
+            expected_revision=revision, author=self._author, body=body, unset=unset
+        )
+        return self._ring.send(request).revision
+
+    def _find_unchanged(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Return the stored name of each key that already has its value, and needs no restart."""
+        facts = self._state.facts
+        names = variables.map_keys_to_secret_names(self.read_config())
+        names = {key: name for key, name in names.items() if key in values}
+        reader = facts.member_id
+        if not names or reader not in facts.reader_keys:
+            return {}
+        public_key = bytes.fromhex(facts.reader_keys[reader])
+        digests = {
+            f"{self._group}/{name}": seal_for(public_key, hash_value(values[key]))
+            for key, name in names.items()
+        }
+        is_equal = self._ring.send(CompareFleetSecrets(digests=digests))
+        return {key: name for key, name in names.items() if is_equal.get(f"{self._group}/{name}")}
+
+    def _store_secrets(self, values: Mapping[str, str]) -> None:
+        readers: Readers | None = None
+        for name, value in values.items():
+            # A lookup makes the supervisor read every secret of the group, so do it only once.
+            readers = readers or fetch_named_readers(
+                self._ring.send, self._group, name, sorted(self._readers)
+            )
+            sealed = seal_value(name, value, readers, by=self._author, at=self._state.facts.now)
+            self._ring.send(
+                StoreFleetSecret(group=self._group, key=name, body=sealed.body, revision=0)
+            )
+
+    def _delete_unused(self, names: Collection[str]) -> None:
+        """Delete the values of a refused change. If this fails, the hosts delete them later."""
+        if not names:
+            return
+        with suppress(SteadError):
+            stored = self._ring.fetch_state().get_group(self._group).secrets
+            if unused := [name for name in names if name in stored and not stored[name].is_used]:
+                self._ring.send(ChangeSecretReaders(group=self._group, keys_to_delete=unused))
+
+
+def ask_for_required(project: Project, keys: Sequence[str], *, can_prompt: bool) -> Changes:
+    """Prompt for the values without which a release cannot start, and return them as secrets."""
+    names = [key.removeprefix("env.") for key in keys]
+    arguments = " ".join(name if is_secret(name) else f"{name}=VALUE" for name in names)
+    advice = f"{project.format_command('set')} {arguments}"
+    if not can_prompt:
+        raise ConfigError(project.service, f"cannot start without {', '.join(names)}", next=advice)
+    secrets = {}
+    for key, name in zip(keys, names, strict=True):
+        if not (value := questions.ask_secret(name, twice=False)):
+            raise UsageError(f"the value of {name}", "is empty", next=advice)
+        secrets[key] = encode_secret(value, f"the value of {name}")
+    return Changes(secrets=secrets)

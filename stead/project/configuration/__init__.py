@@ -1,1 +1,0 @@
-"""A project's `stead.toml` and its variables."""
