@@ -60,6 +60,7 @@ SUITES = {
         (
             *("supervisor", "e2e", "sim"),
             *("stead/files", "stead/plan", "stead/apply", "stead/targets", "stead/cli/fleet"),
+            "stead/cli/project",
             "e2e/test_tutorials.py::test_tutorial_prints_the_documented_output[first-rollout]",
         ),
     ),

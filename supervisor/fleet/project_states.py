@@ -151,7 +151,7 @@ def _read_generation(view: FleetView) -> Generation:
 def _hash_settings(declaration: Declaration, spec: ServiceSpec) -> dict[Aspect, str]:
     """Hash what the file says, apart from the release and from whether it runs."""
     site = declaration.sites.get(spec.name, DeclaredSite())
-    neutral = dataclasses.replace(spec, ident=spec.ident.family, desired_state=DesiredState.UP)
+    neutral = dataclasses.replace(spec, ident=spec.ident.family, desired=DesiredState.UP)
     values = {
         Aspect.HOSTS: sorted(declaration.hosts),
         Aspect.DOMAINS: site.domains,

@@ -10,7 +10,7 @@ import click
 from hart.config.secret_generation import generate_secret
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
-from stead.cli.project.settings import read_secret
+from stead.cli.project.variable_input import read_secret
 from stead.environments import format_project_command
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
