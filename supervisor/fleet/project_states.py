@@ -85,6 +85,7 @@ def record_revision(view: FleetView, content: Content, revision: int, command: C
     """Return the content of a project's next revision with its history."""
     # The data of a restore belongs to the restore's own entry.
     history = _read_published(view) if command is Command.RESTORE else read_history(view)
+    history = _mark_abandoned_starts(view, content, history)
     declaration = content.declaration
     service = declaration.services.get(name_application(view.owner))
     if service is None or _is_held(view, content, service.parse().service_group):
@@ -106,6 +107,23 @@ def record_revision(view: FleetView, content: Content, revision: int, command: C
     )
     entry = _with_spec(entry, spec, declaration, history)
     return replace(content, entries=_append(view, spec.service_group, history, entry))
+
+
+def _mark_abandoned_starts(
+    view: FleetView, content: Content, history: Sequence[Entry]
+) -> tuple[Entry, ...]:
+    """Count a change as failed if it is replaced before the application has started with it."""
+    service, continuing = name_application(view.owner), {item.id for item in content.changes}
+    abandoned = {
+        progress.change.revision
+        for progress in view.changes
+        if progress.change.id not in continuing and not progress.is_complete
+        if service in progress.change.list_additions()
+    }
+    return tuple(
+        replace(entry, has_failed=True) if entry.revision in abandoned else entry
+        for entry in history
+    )
 
 
 def _is_held(view: FleetView, content: Content, group: ServiceGroup) -> bool:

@@ -52,7 +52,7 @@ def run_set(environment: str, arguments: SetArguments, *, as_json: bool) -> None
     for key in list_skipped_keys(checkout, arguments, {*plain, *secrets}, imported):
         for values in (plain, secrets, imported):
             values.pop(key, None)
-    with open_store(checkout, assume_yes=arguments.yes) as store:
+    with open_store(checkout, arguments) as store:
         empty_keys = [key for key in imported if key not in plain and key not in secrets]
         plain |= variable_input.choose_empty_values(checkout, store.read_config, plain, empty_keys)
         variable_input.require_existing_keys(project, store.read_config(), arguments.unset)
@@ -86,17 +86,20 @@ def list_skipped_keys(
 
 
 @contextmanager
-def open_store(checkout: ProjectDirectory, *, assume_yes: bool) -> Iterator[VariableStore]:
+def open_store(checkout: ProjectDirectory, arguments: SetArguments) -> Iterator[VariableStore]:
     """Yield the variables once any earlier change has ended, which a failure would undo too."""
     with ExitStack() as cleanup:
         try:
             opened = cleanup.enter_context(connecting.open_project(checkout))
         except NotFoundError, UnavailableError:
             opened = None
-        if opened is None:
-            yield cleanup.enter_context(set_up_hosts(checkout, assume_yes=assume_yes))
+        if opened is not None:
+            ring, state = opened.ring, opened.state
+        elif arguments.assignments or arguments.file:
+            yield cleanup.enter_context(set_up_hosts(checkout, assume_yes=arguments.yes))
             return
-        ring, state = opened.ring, opened.state
+        else:  # Removing a variable is no reason to install anything.
+            _, ring, state = cleanup.enter_context(connecting.open_ring(checkout))
         is_running = bool(state.get_group(checkout.project.group).serving)
         if is_running and any(not change.has_failed for change in state.fleet.open_changes):
             say("waiting for an earlier change")

@@ -60,7 +60,11 @@ def test_a_full_history_leaves_most_of_the_document_free():
         commit, file_hash = secrets.token_hex(20), secrets.token_hex(32)
         source = Checkout(by="ann", commit=commit, committed_at=1, dirty=False, file_hash=file_hash)
         entry = replace(
-            FIRST, revision=revision, command=Command.SET, checkout=source, has_failed=revision % 2 > 0
+            FIRST,
+            revision=revision,
+            command=Command.SET,
+            checkout=source,
+            has_failed=revision % 2 > 0,
         )
         history = append(history, entry, [secrets.token_hex(50) for _ in range(50)])
     content = Content(entries=history)

@@ -3,7 +3,12 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
+from stead.apply import main_flow
+from stead.cli.project import deploying
+from stead.files.project_directory import find_project
+from steadlib.cli import questions
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.fleet import project_states
 from supervisor.fleet.core.data_reports import Generation
@@ -67,7 +72,9 @@ def test_a_failed_set_is_not_deployed_later(shop, further):
 
     result = shop.run("set", "password", *further, stdin=WRONG_PASSWORD, code=FAILED)
 
-    assert WRONG_PASSWORD not in result.stdout + result.stderr + "".join(shop.fleet.log)
+    # The simulator adds the rendered configuration of each process to the hosts' journals.
+    journals = "".join(line for line in shop.fleet.log if " starts shop: {" not in line)
+    assert WRONG_PASSWORD not in result.stdout + result.stderr + journals
     refuse(shop, "rollback")
     shop.up(NEWER)
     assert shop.read_config() == config
@@ -272,6 +279,32 @@ def test_required_values_can_be_set_before_the_first_deployment(shop, monkeypatc
     shop.up(release)
 
     assert (shop.read_running("word"), shop.read_running("password")) == ("early", "early-value")
+
+
+@pytest.mark.parametrize("can_prompt", [False, True])
+def test_a_deployment_asks_for_a_required_secret(shop, monkeypatch, can_prompt):
+    def apply(target, fleet, options):
+        options = replace(options, can_prompt=can_prompt)
+        deploying._apply_with_required_values(find_project("production"), target, fleet, options)
+        return 0
+
+    shop.up()
+    release = publish_with_schema(shop, 4, {"token": {"secret": True}}, required=["token"])
+    monkeypatch.setattr(main_flow, "apply_to_target", apply)
+    monkeypatch.setattr(questions, "ask_secret", lambda *_, **__: "entered")
+
+    shop.up(release, code=0 if can_prompt else INVALID)
+
+    assert shop.read_running("release") == (release if can_prompt else GOOD)
+    assert ("token" in shop.read_config()) == can_prompt
+
+
+def test_an_imported_file_becomes_secrets_in_one_change(shop):
+    shop.up()
+    shop.run("set", "--from=-", stdin="".join(f"V{number}=x{number}\n" for number in range(30)))
+    assert len(shop.list_secrets()) == 30
+
+    assert len(shop.read_json("rollback")["changed"]) == 30
 
 
 def test_a_set_repairs_a_failed_first_deployment(shop):

@@ -68,8 +68,7 @@ def test_an_operator_can_make_no_other_change(shop, domain, fields):
     shop.up()
     shop.up(NEWER, domain=domain)
     request = {"owner": "shop", "expected_revision": 2, **fields}
+    call = {"token": create_token(shop, "operate"), "id": "1" * 32, "request": request}
 
     with pytest.raises(DeniedError, match="administer"):
-        shop.host.send_command(
-            "remote", token=create_token(shop, "operate"), id="1" * 32, on="", request=request
-        )
+        shop.host.send_command("remote", call=call)
