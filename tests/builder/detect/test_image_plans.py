@@ -20,7 +20,7 @@ from builder.plan.model import Plan
 from builder.plan.plan_toml import read_plan
 from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
-from stead.cli.project import settings
+from stead.cli.project import variable_input
 from stead.hosts import plan_questions
 from stead.hosts.build_source import PlanChoice
 from stead.hosts.plan_files import list_image_files
@@ -696,8 +696,8 @@ def test_the_advised_import_skips_example_credentials_and_development_settings(f
     unfit = "ALLOWED_HOSTS=localhost [::1]\nDEBUG=True\nSECRET_KEY=changeme\n"
     example, text = (f"{unfit}ALGORITHM=HS256\nAPI_KEY={key}" for key in ("sample", "real"))
     init_service({"env_file": ".env"}, {".env.example": example, file: text})
-    skipped = settings.skip_development_values(
-        Path(), file, settings.read_env_file(file), "production"
+    skipped = variable_input.skip_development_values(
+        Path(), file, variable_input.read_env_file(file), "production"
     )
     expected = ["env.ALLOWED_HOSTS", "env.DEBUG", "env.SECRET_KEY"]
     assert skipped == (expected if file == ".env" else [])
@@ -806,7 +806,9 @@ def test_the_advised_import_recognizes_a_renamed_example_and_placeholders() -> N
         "env.A_TOKEN": "CHANGE_ME",
         "env.SECRET_KEY": "abc",
     }
-    assert settings.skip_development_values(Path(), ".env", values, "production") == list(values)
+    assert variable_input.skip_development_values(Path(), ".env", values, "production") == list(
+        values
+    )
 
 
 def test_the_advised_process_replaces_a_worker_with_its_own_image() -> None:
