@@ -87,5 +87,5 @@ def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: RingState
         commit=source.commit if source is not None else None,
         has_uncommitted_changes=source is not None and source.dirty,
         hosts=list(map(str, project.hosts)),
-        addresses=list_other_addresses(fleet, changed=()),
+        addresses=[url.removesuffix("/") for url in list_other_addresses(fleet, changed=())],
     )
