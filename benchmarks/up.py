@@ -51,8 +51,8 @@ def time_up(laptop: Laptop, *options: str) -> Timing:
     total_s, trace = time.monotonic() - started_at, json.loads(path.read_text())
     print(*(f"{name} {took_s:.2f}" for name, took_s in trace), sep=", ", file=sys.stderr)
     build_s, rollout_s = (
-        sum(took_s for name, took_s in trace if name == wanted)
-        for wanted in (round_trips.BUILD, round_trips.ROLLOUT)
+        sum(took_s for name, took_s in trace if name in wanted)
+        for wanted in ([round_trips.BUILD], round_trips.ROLLOUTS)
     )
     count = sum(name != round_trips.BUILD for name, _ in trace)
     return Timing(build_s, rollout_s, total_s - build_s - rollout_s, count)

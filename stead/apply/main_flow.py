@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 
 from msgspec.structs import replace
 
-from stead.apply.confirmation import confirm
+from stead.apply.confirmation import confirm_if_needed
 from stead.apply.executor import Executor
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.build_machines import BuildMachines
@@ -123,8 +123,7 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
     """Raise an error unless the plan can be carried out, and the user accepts it."""
     if plan.obstacles:
         raise joined(plan.obstacles)
-    if not options.yes:
-        confirm(plan.list_lines(), can_prompt=options.can_prompt)
+    confirm_if_needed(plan.list_lines(), options)
 
 
 def refuse_remaining_drift(plan: FleetPlan, revision: int) -> None:

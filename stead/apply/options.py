@@ -22,6 +22,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     clone: Clone | None = None  # None if the file is not in Git.
     builds: BuildOptions = BuildOptions()
     restore: RestorePlan | None = None  # The data that is restored together with the revision.
+    confirms_only_risks: bool = False  # Whether a plan without removals runs unasked.
     is_rollback: bool = False  # The user has asked for an older revision, so none is outdated.
     requires_upgrade: bool = False  # Whether a failed upgrade of Stead fails the command.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.

@@ -20,6 +20,7 @@ A *revision* is one applied version of the file, and records the `checkout` that
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from hashlib import sha256
 from pathlib import Path
 
@@ -28,10 +29,19 @@ from msgspec.structs import replace
 
 from stead import clones
 from stead.plan.lines import PlanLine
+from steadlib.errors import ConflictError
 from steadlib.files import translate_os_errors
 from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import FACT_NAME_MAX
 from supervisor.fleet.core.status_types import Checkout, FleetRevision
+
+
+class UndoPolicy(Enum):
+    """What happens if an apply would undo commits that the clone lacks."""
+
+    CONFIRM = auto()  # The plan has a line for it.
+    REFUSE = auto()  # `stead up`, whose --yes does not cover it.
+    ALLOW = auto()  # `stead up --force`.
 
 
 class Clone(Struct, frozen=True):
@@ -40,6 +50,7 @@ class Clone(Struct, frozen=True):
     path: Path
     checkout: Checkout
     outdated_submodules: tuple[str, ...] = ()  # Their paths in the repository.
+    undo_policy: UndoPolicy = UndoPolicy.CONFIRM
 
     def with_sources(self, paths: Sequence[Path]) -> Clone:
         """Return the clone with the uncommitted changes and outdated submodules of the sources."""
@@ -51,7 +62,9 @@ class Clone(Struct, frozen=True):
         # Git fails for sources outside the repository, which no commit has either.
         submodules = self._list_outdated_submodules(paths)
         is_dirty = self.checkout.dirty or not status.ok or bool(status.output or submodules)
-        return Clone(self.path, replace(self.checkout, dirty=is_dirty), submodules)
+        return replace(
+            self, checkout=replace(self.checkout, dirty=is_dirty), outdated_submodules=submodules
+        )
 
     def _list_outdated_submodules(self, paths: Sequence[Path]) -> tuple[str, ...]:
         way_up = clones.run_git(self.path.parent, "rev-parse", "--show-cdup").text.strip()
@@ -68,8 +81,12 @@ class Clone(Struct, frozen=True):
         self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
     ) -> list[PlanLine]:
         """Return the lines that confirm what applying this clone would undo."""
+        if self.undo_policy is UndoPolicy.ALLOW:
+            return []
         missing = self.find_missing_revision(history, keeps_releases=keeps_releases)
         submodules = () if keeps_releases else self.outdated_submodules
+        if self.undo_policy is UndoPolicy.REFUSE:
+            _refuse_undoing(missing, submodules)
         return [*_plan_missing_revision(missing), *map(_plan_outdated_submodule, submodules)]
 
     def find_missing_revision(
@@ -94,7 +111,7 @@ class Clone(Struct, frozen=True):
         return source.file_hash in map(hash_text, versions)
 
 
-def find_clone(file: str) -> Clone | None:
+def find_clone(file: str, undo_policy: UndoPolicy = UndoPolicy.CONFIRM) -> Clone | None:
     """Return the clone that holds a file, or None if there is none. `-` is standard input."""
     if file == "-":
         return None
@@ -114,12 +131,28 @@ def find_clone(file: str) -> Clone | None:
         dirty=not committed.ok or hash_text(committed.text) != file_hash,
         file_hash=file_hash,
     )
-    return Clone(path, checkout)
+    return Clone(path, checkout, undo_policy=undo_policy)
 
 
 def hash_text(text: str) -> str:
     """Hash a file's text without its line endings, which Git may convert."""
     return sha256("\n".join(text.splitlines()).encode(errors="replace")).hexdigest()
+
+
+def _refuse_undoing(missing: FleetRevision | None, submodules: Sequence[str]) -> None:
+    if missing is not None and missing.checkout is not None:
+        raise ConflictError(
+            "the project",
+            f"is running commit {missing.checkout}, deployed by {missing.checkout.by}, which your "
+            "checkout does not include",
+            next="run git pull; or pass --force to deploy your checkout as it is",
+        )
+    for path in submodules:
+        raise ConflictError(
+            f"submodule {path}",
+            "does not include the commit that the repository records",
+            next=f"run {FETCH_COMMAND}; or pass --force to deploy it as it is",
+        )
 
 
 def _plan_missing_revision(missing: FleetRevision | None) -> list[PlanLine]:

@@ -19,12 +19,13 @@ from steadlib.cli.console import hint_rewriters, say, say_wrapped, show_json, wa
 from steadlib.cli.invocation import describe_running_time
 from steadlib.errors import EXIT_DIFFERS
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
 from supervisor.fleet.messages import FleetStatus
 
 
 def show_plan(plan: FleetPlan, builds: Sequence[PlanLine], options: ApplyOptions) -> None:
     """Show a plan. Only a dry run also shows `builds`, which a real run has already made."""
-    show_heading(plan.state.fleet.ring, options.clone)
+    show_heading(describe_subject(plan.state.owner, plan.state.fleet.ring), options.clone)
     if options.dry_run and not options.as_json:
         show_plan_lines(builds)
     if not options.as_json:
@@ -33,9 +34,8 @@ def show_plan(plan: FleetPlan, builds: Sequence[PlanLine], options: ApplyOptions
         warn(text)
 
 
-def show_heading(name: str, clone: Clone | None) -> None:
+def show_heading(subject: str, clone: Clone | None) -> None:
     source = f", from commit {clone.checkout}" if clone is not None else ""
-    subject = f"the fleet {name}" if name else "the fleet"  # A ring without a key has no name.
     say(f"plan for {subject}{source}")
 
 
@@ -61,6 +61,8 @@ def show_result(
     # A `record` line only announces a revision that changes nothing on the hosts.
     has_changes = any(line.action != RECORD_ACTION for line in lines)
     differs = bool(has_changes or plan.drift or setup.failures)
+    if plan.state.owner != FLEET_FILE:
+        return 0  # A project's command prints its own result.
     if options.as_json:
         rows = build_json_rows(lines)
         drift = list(map(hint_rewriters.messages, [*map(str, setup.failures), *plan.drift]))
@@ -79,7 +81,7 @@ def show_plan_without_ring(
     fleet: FleetFile, lines: Sequence[PlanLine], drift: Sequence[str], options: ApplyOptions
 ) -> int:
     """Show a dry run that has no supervisor to ask, and return its exit code."""
-    show_heading(fleet.name, options.clone)
+    show_heading(describe_subject(fleet.owner, fleet.name), options.clone)
     if options.as_json:
         drift = list(map(hint_rewriters.messages, drift))
         result = {"steps": build_json_rows(lines), "drift": drift, "notes": []}

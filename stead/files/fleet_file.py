@@ -236,6 +236,8 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     def name_table(self, table: str) -> str:
         """Return the table in which this environment sets the keys of a top-level table."""
         is_top_level = self.environment == PRODUCTION
+        if self.owner != FLEET_FILE:  # An environment has all of its keys in one table.
+            return "" if is_top_level else f"environments.{self.environment}"
         return table if is_top_level else f"environments.{self.environment}.{table}"
 
     def list_own_paths(self) -> list[Path]:

@@ -86,7 +86,12 @@ def export_fleet(ring: Ring) -> dict[str, Any]:
         state = ring.fetch_state(state.fleet.declaration.list_aws_roles())
     declaration = state.fleet.declaration if state.fleet.revision else survey_hosts(ring, state)
     for group, facts in state.facts.groups.items():
-        if facts.members and group not in (*declaration.list_groups(), NETWORK_GROUP):
+        is_foreign = group.partition(".")[0] in state.list_foreign_services()
+        if (
+            facts.members
+            and not is_foreign
+            and group not in (*declaration.list_groups(), NETWORK_GROUP)
+        ):
             warn(f"{group} is not included, because it was loaded by hand")
     document = export_declaration(ring, state, declaration)
     if declaration.trust_hash and declaration.certificates not in (INTERNAL_CA, NO_AUTHORITY):
@@ -155,7 +160,7 @@ def survey_hosts(ring: Ring, state: RingState, names: Collection[str] = ()) -> D
             continue
         roles = []
         for name, text in sorted(ring.send_to(member_id, GetHostState()).services.items()):
-            if names and name not in names:
+            if (names and name not in names) or name in state.list_foreign_services():
                 continue
             spec = dataclasses.replace(ServiceSpec.parse(text, thing=name), other={})
             roles.append(f"{name}-service" if name == DEPOT_ROLE else name)

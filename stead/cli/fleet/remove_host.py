@@ -39,6 +39,7 @@ from stead.plan.placement import place_services
 from stead.targets.ssh import expulsion, teardown
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.shared_hosts import list_shared_hosts, refuse_shared_hosts
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome
 from steadlib.cli.options import json_option
@@ -90,6 +91,16 @@ def remove_host(
         surveys = teardown.survey_hosts(connections, entries)
         refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
         member_ids = identify_members(connections, entries, state)
+        if purge:
+            refuse_shared_hosts(state, member_ids, is_purge=True)
+        # A host that another owner lists only loses this file's services.
+        shared = list_shared_hosts(state)
+        expelled_ids = [member_id for member_id in member_ids if member_id not in shared]
+        surveys = {
+            entry: survey
+            for entry, survey in surveys.items()
+            if shared.isdisjoint(identify_members(connections, [entry], state))
+        }
         jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = running_jobs.plan(jobs)
         plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
@@ -98,7 +109,7 @@ def remove_host(
         lost = list_lost_backups(connections.read_state(connections.contact), member_ids)
         plan += filter(None, (describe_lost_backups(item, is_purge=purge) for item in lost))
         confirm_plan(plan, yes=yes)
-        if member_ids:
+        if expelled_ids:
             expulsion.update_key_copy(connections, choose_key_copy(fleet))
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
@@ -110,7 +121,7 @@ def remove_host(
             replace_backups(Ring(SshClient(connections)), member_ids, entries)
         connections.acquire_both_mutexes(surveys, "host remove")
         teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        expulsion.expel_members(connections, member_ids, choose_key_copy(fleet))
+        expulsion.expel_members(connections, expelled_ids, choose_key_copy(fleet))
         failures = [connections.failures[key] for key in entries if key in connections.failures]
         if purge and failures:
             raise joined(failures)

@@ -8,7 +8,6 @@ will happen there. To *purge* is to also delete Stead and all data. `selector` i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
 import click
@@ -21,14 +20,15 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.killed_processes import KillReport, read_kills
 from stead.hosts.options import yes_option
+from stead.plan.placement import list_pinned
 from stead.targets.ssh import earlier_hosts, teardown
 from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.shared_hosts import refuse_shared_hosts
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome, warn
 from steadlib.cli.live_line import show_still_running
 from steadlib.cli.options import json_option
 from steadlib.errors import SteadError, joined
-from supervisor.fleet.messages import GetFleet
 lazy from stead.targets.aws.teardown import tear_down
 
 purge_option = click.option(
@@ -103,9 +103,8 @@ def stop_ssh_hosts(
     with Connections(fleet) as connections:
         connections.acquire_fleet_mutex(fleet.ssh_hosts, "down")
         surveys = teardown.survey_hosts(connections, fleet.ssh_hosts)
-        others = list_other_members(
-            connections, [key for key in surveys if surveys[key].runs_supervisor]
-        )
+        running = [key for key in surveys if surveys[key].runs_supervisor]
+        others = inspect_ring(connections, running, purge=purge)
         notes = [
             f"{name} is in the ring but not in the file, so it keeps running" for name in others
         ]
@@ -125,15 +124,15 @@ def stop_ssh_hosts(
         return list(surveys)
 
 
-def list_other_members(connections: Connections, running: Sequence[str]) -> list[str]:
-    """Return the names of the reachable members for which the file has no SSH login."""
-    with suppress(SteadError):
-        if running:
-            state = connections.open_member(running[0]).send(GetFleet())
-            listed = {connections.open_member(other).member_id for other in running}
-            return [
-                host.name
-                for host in state.hosts
-                if host.is_reachable and host.member_id not in listed
-            ]
-    return []
+def inspect_ring(connections: Connections, running: Sequence[str], *, purge: bool) -> list[str]:
+    """Return the reachable members without an SSH login. Refuse hosts that other owners use."""
+    if not running:
+        return []
+    try:
+        state = connections.read_fleet(running[0])
+        listed = {connections.open_member(other).member_id for other in running}
+    except SteadError:
+        return []  # A broken supervisor must not keep its host from being stopped.
+    stopped = listed | list_pinned(state.declaration)
+    refuse_shared_hosts(state, stopped, is_purge=purge)
+    return [host.name for host in state.hosts if host.is_reachable and host.member_id not in listed]

@@ -11,10 +11,12 @@ from contextlib import redirect_stdout
 
 from msgspec.structs import replace
 
+from stead.apply.confirmation import has_terminal
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outdated_checkout import find_clone
+from stead.apply.outdated_checkout import UndoPolicy, find_clone
 from stead.apply.packages.building import BuildJob
+from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
@@ -25,19 +27,42 @@ from stead.files.project_translation import Circumstances, translate
 from stead.plan.ring_state import RingState
 from stead.project.steps.build import preview_package
 from stead.project.up import Result
+from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConflictError
+from steadlib.limits import FLEET_WAIT_S
 
 
-def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
+def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
+    """Return the options of a project's deployment, which also repeats one that has failed."""
+    return ApplyOptions(
+        root=None,
+        dry_run=False,
+        yes=yes,
+        can_prompt=has_terminal(),
+        confirms_only_risks=True,
+        as_json=False,
+        wait_s=FLEET_WAIT_S,
+        retry=True,
+        requires_upgrade=True,
+        builds=builds,
+    )
+
+
+def deploy(
+    checkout: ProjectDirectory, options: ApplyOptions, *, force: bool, command: str = "up"
+) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
-    project = checkout.project
+    project, path = checkout.project, str(checkout.path / PROJECT_FILE)
+    undo_policy = UndoPolicy.ALLOW if force else UndoPolicy.REFUSE
+    options = replace(options, clone=find_clone(path, undo_policy))
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,
     ):
+        connections.command_title = f"`stead {command}` of {project.service}"
         connections.fleet = replace(connections.fleet, name=find_ring_name(connections))
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
@@ -46,8 +71,8 @@ def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
         _refuse_unconverted(checkout, state)
         if not state.fleet.revision:
             checkout.save()  # If the build stops, its advice needs the hosts.
+            options = replace(options, clone=find_clone(path, undo_policy))
         _provide_plan(target, state, options)
-        options = replace(options, clone=find_clone(str(connections.fleet.path)))
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet

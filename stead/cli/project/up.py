@@ -22,11 +22,8 @@ from steadlib.cli.console import say, show_json, show_lines
 from steadlib.cli.invocation import describe_running_time
 from steadlib.cli.options import json_option
 from steadlib.errors import UsageError
-from steadlib.limits import FLEET_WAIT_S
-lazy from stead.apply.confirmation import has_terminal
-lazy from stead.apply.options import ApplyOptions
 lazy from stead.apply.packages.releases import BuildOptions
-lazy from stead.cli.project.deploying import deploy
+lazy from stead.cli.project.deploying import build_options, deploy
 
 
 @declare.command(
@@ -144,20 +141,11 @@ def up(
         image = f"./{os.path.relpath(image, checkout.path)}"
     choice = PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox)
     if uses_fleet_engine():
-        options = ApplyOptions(
-            root=None,
-            dry_run=False,
-            yes=yes,
-            can_prompt=has_terminal(),
-            as_json=False,
-            wait_s=FLEET_WAIT_S,
-            retry=True,
-            requires_upgrade=True,
-            builds=BuildOptions(
-                refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
-            ),
+        builds = BuildOptions(
+            refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
         )
-        show_result(deploy(checkout, options), as_json=as_json)
+        result = deploy(checkout, build_options(builds, yes=yes), force=force)
+        show_result(result, as_json=as_json)
         return
     request = Request(
         plan_choice=choice,

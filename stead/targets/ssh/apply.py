@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stead.apply.backup_keys import list_available_keys, refuse_if_new_key_would_be_lost
-from stead.apply.confirmation import confirm
+from stead.apply.confirmation import confirm_if_needed
 from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
 from stead.apply.main_flow import apply_to_target
@@ -41,7 +41,7 @@ from stead.targets.ssh.setup_skipping import find_address_changes, find_settled_
 from steadlib.cli.console import say
 from steadlib.errors import SteadError
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
 
 
 class SshRing(Ring):
@@ -197,10 +197,9 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
         # The user therefore confirms the deployed changes that this Git clone lacks.
         reverted_changes = options.clone.describe_reverted_changes(state.fleet.history)
     if lines and not options.as_json:
-        say(f"setting up the hosts of the fleet {fleet.name}")
+        say(f"setting up the hosts of {describe_subject(fleet.owner, fleet.name)}")
         show_plan_lines([*reverted_changes, *lines])
-    if not options.yes:
-        confirm([*reverted_changes, *lines], can_prompt=options.can_prompt)
+    confirm_if_needed([*reverted_changes, *lines], options)
     setup.run()
     return lines
 

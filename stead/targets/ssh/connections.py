@@ -77,6 +77,7 @@ class Connections(ExitStack):
             )
         self.fleet = fleet  # A project replaces it, once its ring is known.
         self.ring_name = fleet.name
+        self.command_title = ""  # What a project's command is called while others wait for it.
         self.logins = {entry: Login.parse(entry) for entry in fleet.ssh_hosts}
         self.failures: dict[str, SteadError] = {}
         self.contact = ""  # The host that receives the requests for the whole ring.
@@ -285,7 +286,8 @@ class Connections(ExitStack):
             self._lock_holders, self.holds_fleet_mutex = [], False
 
     def _describe_holder(self, command: str) -> str:
-        return f"`stead {command}` by {get_deployer_name(self.fleet.directory)}"
+        title = self.command_title or f"`stead {command}`"
+        return f"{title} by {get_deployer_name(self.fleet.directory)}"
 
     def acquire_both_mutexes(self, entries: Collection[str], command: str) -> None:
         """Take the fleet's mutex and the hosts' own until the command exits, in that order."""

@@ -39,9 +39,13 @@ def describe_owner(owner: str) -> str:
     return f"the project {project} ({environment})" if environment else f"the project {project}"
 
 
+def describe_subject(owner: str, ring: str) -> str:
+    """Return what an owner's commands act on. A ring without a key has no name."""
+    return f"the fleet {ring}".strip() if owner == FLEET_FILE else describe_owner(owner)
+
+
 def describe_revision(owner: str, revision: int) -> str:
-    subject = "the fleet" if owner == FLEET_FILE else describe_owner(owner)
-    return f"revision {revision} of {subject}"
+    return f"revision {revision} of {describe_subject(owner, ring='')}"
 
 
 def name_fact(fact: str, owner: str) -> str:

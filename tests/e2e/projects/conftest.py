@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,7 +18,9 @@ from tests.support.lab.unpacked_bundle import unpack_bundle
 
 @pytest.fixture(scope="session")
 def release() -> Path:
-    """Build a Stead release from the working tree."""
+    """Build the hosts' release from the working tree, unless STEAD_TEST_RELEASE names one."""
+    if directory := os.environ.get("STEAD_TEST_RELEASE"):
+        return Path(directory)
     return release_builds.build_current()
 
 

@@ -15,12 +15,14 @@ from unittest.mock import patch
 
 from stead import main
 from stead.hosts.connection import Agent
+from stead.hosts.host import HostConnection
 from stead.hosts.operations import BuildPackage
 from stead.hosts.ssh import Ssh
-from stead.project.hosts import Host
+from supervisor.fleet.messages import AwaitFleet
 from supervisor.model.messages.deploy import StartRollout
 
-BUILD, ROLLOUT = BuildPackage.wire_name(), StartRollout.command_name()
+BUILD = BuildPackage.wire_name()
+ROLLOUTS = (StartRollout.command_name(), AwaitFleet.command_name())
 CHAIN = ContextVar("chain", default=())
 
 
@@ -48,7 +50,7 @@ def record_calls(owner, name):
         try:
             return method(self, *arguments, **options)
         finally:
-            if isinstance(self, Host | Ssh) or label == BUILD:
+            if isinstance(self, HostConnection | Ssh) or label == BUILD:
                 CHAIN.set((*CHAIN.get(), (label, time.monotonic() - started_at)))
 
     return patch.object(owner, name, record)
