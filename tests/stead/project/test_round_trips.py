@@ -21,7 +21,7 @@ from supervisor.base.control.client import error_to_wire
 from supervisor.features.projects.record import Record
 from tests.support.projects.fake_agent import FakeAgent
 from tests.support.projects.fake_deployments import FIRST, SECOND, deploy, ring
-from tests.support.projects.round_trips import ROLLOUT
+from tests.support.projects.round_trips import ROLLOUTS
 
 __all__ = ["ring"]  # Fixtures.
 
@@ -36,7 +36,7 @@ def test_snapshots_keep_redeployment_within_round_trip_limit(ring):
     round_trips = SSH_COMMANDS + len(requests)
     assert round_trips <= ROUND_TRIPS_MAX, " ".join(requests)
     # The cache must not change the number of writes.
-    assert requests.count(ROLLOUT) == 1
+    assert sum(map(requests.count, ROLLOUTS)) == 1
     assert requests.count("save_record") == 3
     for agent in agents:
         states = Record.from_wire(agent.record).states
