@@ -9,6 +9,7 @@ An *unmet* requirement has either failed, as an unhealthy service has, or could 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import filterfalse
 from typing import Final
 
 from stead.apply.external_status_checks import NO_VERDICT, add_visits, lacks_verdict
@@ -21,7 +22,7 @@ from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
-from supervisor.fleet.core.owners import describe_revision
+from supervisor.fleet.core.owners import FLEET_FILE, describe_revision
 from supervisor.fleet.core.status_types import Problem
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.health.core.observations import ProblemKind
@@ -47,7 +48,7 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
         status = ring.send(CheckFleetStatus(wait_s=wait_s))
     for problem in status.problems:
         if problem.kind == ProblemKind.NOTICE:
-            warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
+            _warn_about(problem)
     unmet = _list_unmet(status)
     if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
@@ -57,8 +58,17 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
 
 
 def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
-    """Raise an error, as `check_requirements` does, unless this machine reaches the fleet."""
-    if unmet := _list_unmet(add_visits(status, has_logins=ring.client.has_logins)):
+    """Raise an error, as `check_requirements` does, unless this machine reaches the fleet.
+
+    A project is often deployed through a jump host, or before its DNS records exist. A visit that
+    cannot be made is only a warning for it.
+    """
+    unmet = _list_unmet(add_visits(status, has_logins=ring.client.has_logins))
+    if ring.owner != FLEET_FILE:
+        for problem in filterfalse(is_failure, unmet):
+            _warn_about(problem)
+        unmet = list(filter(is_failure, unmet))
+    if unmet:
         raise _build_error(unmet, describe_revision(ring.owner, revision))
 
 
@@ -75,6 +85,10 @@ def await_operators(ring: Ring) -> None:
         next_step="start an unreachable host, or remove it with stead host remove HOST, and apply "
         "the file again; for any other, see stead ring operators",
     )
+
+
+def _warn_about(problem: Problem) -> None:
+    warn("; next: ".join(filter(None, (problem.text, problem.next_step))))
 
 
 def _list_unmet(status: FleetStatus) -> list[Problem]:

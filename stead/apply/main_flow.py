@@ -29,6 +29,7 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.data_and_backups import describe_transfers
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.host_setup import HostSetup
+from stead.plan.ring_state import RingState
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
     ConflictError,
@@ -54,10 +55,15 @@ def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
         return apply_to_target(target, fleet, options)
 
 
-def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> int:
-    """Apply a file, and again if the image of a generated plan turns out to need volumes."""
+def apply_to_target(
+    target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState | None = None
+) -> int:
+    """Apply a file, and again if the image of a generated plan turns out to need volumes.
+
+    `state` is that of the ring, if the caller has just fetched it.
+    """
     try:
-        return apply_once(target, fleet, options)
+        return apply_once(target, fleet, options, state)
     except ServiceError:
         builds_sources = not (options.dry_run or options.is_rollback or options.builds.promotion)
         if not (builds_sources and add_missing_volumes(target.ring, fleet)):
@@ -66,9 +72,11 @@ def apply_to_target(target: Target, fleet: FleetFile, options: ApplyOptions) -> 
     return apply_once(target, fleet, replace(options, rotated_secrets=(), builds=builds))
 
 
-def apply_once(target: Target, fleet: FleetFile, options: ApplyOptions) -> int:
+def apply_once(
+    target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState | None = None
+) -> int:
     """Build, plan, confirm and run, and return the exit code."""
-    built = build_fleet(target, fleet, options)
+    built = build_fleet(target, fleet, options, state)
     if options.clone is not None:
         options = replace(options, clone=options.clone.with_sources(built.releases.source_paths))
     plan = make_plan(target, built, options)

@@ -68,11 +68,11 @@ class BuiltFleet(Struct, frozen=True, kw_only=True):
     projects: Sequence[ProjectFacts] = ()
 
 
-def build_fleet(target: Target, written: FleetFile, options: ApplyOptions) -> BuiltFleet:
+def build_fleet(
+    target: Target, written: FleetFile, options: ApplyOptions, known_state: RingState | None = None
+) -> BuiltFleet:
     """Read the file's backups, and find or build its releases."""
-    if target.logins is not None:
-        target.logins.lock_hosts_again()
-    state = target.ring.fetch_state(written.aws_roles)
+    state = known_state or target.ring.fetch_state(written.aws_roles)
     ring_checks.check_scope(written, state)
     if any(ring_checks.find_reference_errors(written, state)):
         # This raises one error that also lists the file's other mistakes.
@@ -264,8 +264,8 @@ def find_overlapping_groups(
     groups = set()
     for name in overlapping_updates.list_candidates(fleet, state, verdicts):
         group, request = fleet.services[name].spec.service_group, GetStatus(name=name, overlap=True)
-        replies = (ring.send_to(member, request) for member in state.get_group(group).members)
         with suppress(SteadError):  # The hosts take turns if one cannot be asked.
+            replies = ring.send_to_each(state.get_group(group).members, request)
             if all(rows and rows[0].can_overlap for rows in replies):
                 groups.add(str(group))
     return frozenset(groups)

@@ -48,6 +48,11 @@ class Ring:
         """Send a request to a particular host."""
         return self.on(member_id).send(request)
 
+    def send_to_each[Reply](
+        self, member_ids: Iterable[str], request: Request[Reply]
+    ) -> list[Reply]:
+        return [self.send_to(member_id, request) for member_id in member_ids]
+
     def stream_from(self, member_id: str, request: Request[None], on_part: PartCallback) -> None:
         """Send a request to a particular host, and pass each part of its reply to `on_part`."""
         client = self.client if member_id == self.member_id else self.client.on(member_id)

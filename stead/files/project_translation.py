@@ -166,6 +166,7 @@ def _build_policy(project: Project) -> dict[str, Any]:
     return _without_unset(
         {
             "min_healthy_time": project.health_check_period,
+            "count_warm_up": True,
             "max_unavailable": project.rollout_batch_size,
             "deadline": format_duration(deadline_s),
             "progress_deadline": format_duration(2 * deadline_s),

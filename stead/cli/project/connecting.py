@@ -17,6 +17,7 @@ from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, get_server_role, translate
+from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
 from stead.plan.isolation_defaults import choose_protection
 from stead.plan.ring_state import RingState
@@ -57,11 +58,15 @@ def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
 
 def find_ring_name(connections: Connections) -> str:
     """Return the name of the ring that the hosts are in, or else that of a new one."""
-    first = connections.entries[0]
-    with suppress(SteadError):
-        connections.open_member(first)
+
+    def try_to_open(entry: str) -> None:
+        with suppress(SteadError):  # The setup installs, repairs or refuses that host.
+            connections.open_member(entry)
+
+    connections.try_each(connections.log_in)
+    map_concurrently(connections.usable, try_to_open)
+    if connections.ring_name:
         return connections.ring_name
-    connections.close_agent(first)  # It must not outlive an upgrade.
     key_names = set[str]()
     connections.try_each(lambda entry: key_names.update(connections.survey(entry).ring_keys))
     return min((name.rpartition("-")[0] for name in key_names), default=NEW_RING)

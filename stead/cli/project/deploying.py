@@ -33,6 +33,7 @@ from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConflictError
 from steadlib.limits import FLEET_WAIT_S
+from supervisor.fleet.messages import FleetState, GetFleet
 
 
 def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
@@ -76,10 +77,10 @@ def deploy(
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
-        apply_to_target(target, fleet, options)
+        apply_to_target(target, fleet, options, state)
         checkout.save()
         require_upgraded_hosts(setup, options)
-        return _build_result(checkout, fleet, target.ring.fetch_state())
+        return _build_result(checkout, fleet, target.ring.send(GetFleet()))
 
 
 def _refuse_unconverted(checkout: ProjectDirectory, state: RingState) -> None:
@@ -104,11 +105,11 @@ def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> No
         job.open_builder(builds.accepted, (), sandbox=builds.sandbox).prepare_plan()
 
 
-def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: RingState) -> Result:
-    project, source = checkout.project, state.fleet.history[-1].checkout
+def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: FleetState) -> Result:
+    project, source = checkout.project, state.history[-1].checkout
     return Result(
         service=project.service,
-        release=str(state.fleet.declaration.services[project.service].parse().ident),
+        release=str(state.declaration.services[project.service].parse().ident),
         commit=source.commit if source is not None else None,
         has_uncommitted_changes=source is not None and source.dirty,
         hosts=list(map(str, project.hosts)),

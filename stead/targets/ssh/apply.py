@@ -25,6 +25,7 @@ from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
+from stead.hosts.host import map_concurrently
 from stead.hosts.install import require_upgrades
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.host_setup import HostSetup
@@ -40,6 +41,7 @@ from stead.targets.ssh.setup import Setup
 from stead.targets.ssh.setup_skipping import find_address_changes, find_settled_members
 from steadlib.cli.console import say
 from steadlib.errors import SteadError
+from supervisor.base.control.messages import Request
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
 
@@ -65,6 +67,11 @@ class SshRing(Ring):
                 connections.add_former_hosts([key])
                 connections.former_members[host.member_id] = key
         return state
+
+    def send_to_each[Reply](
+        self, member_ids: Iterable[str], request: Request[Reply]
+    ) -> list[Reply]:
+        return map_concurrently(member_ids, lambda member_id: self.send_to(member_id, request))
 
     def choose_certificate_authority(self, member_id: str, choice: ChooseAuthority) -> None:
         """Set the authority that issues the sites' TLS certificates, such as Let's Encrypt.
@@ -113,11 +120,11 @@ def open_target(
     fleet, connections, lines = setup.fleet, setup.connections, list[PlanLine]()
     connections.holds_fleet_mutex = options.holds_fleet_mutex
     if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
-        # No host is set up, and every apply uses the file's first host, so its mutexes suffice. A
-        # project logs in to all of its hosts anyway, and shares any of them with other owners.
-        locked = [connections.contact] if fleet.owner == FLEET_FILE else connections.usable
-        if not options.dry_run:
-            connections.acquire_both_mutexes(locked, "apply")
+        if fleet.owner != FLEET_FILE:  # It shares any of its hosts with other owners.
+            connections.lock_hosts_later(connections.usable)
+        elif not options.dry_run:
+            # No host is set up, and every apply uses the file's first host, so its mutexes suffice.
+            connections.acquire_both_mutexes([connections.contact], "apply")
     else:
         lines = set_up_hosts(setup, options)
         if not connections.contact:

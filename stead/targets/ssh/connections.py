@@ -294,6 +294,10 @@ class Connections(ExitStack):
         self.acquire_fleet_mutex(entries, command)
         self._lock_hosts(entries, command)
 
+    def lock_hosts_later(self, entries: Collection[str]) -> None:
+        """Leave these hosts' own mutexes to `lock_hosts_again`, which follows any build."""
+        self._locked_entries, self._are_hosts_released = list(entries), True
+
     def release_hosts(self) -> None:
         """Let other owners change the hosts meanwhile. The fleet's mutex stays."""
 

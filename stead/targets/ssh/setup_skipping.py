@@ -40,7 +40,8 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
     """
     connections, contact = setup.connections, setup.fleet.ssh_hosts[0]
     connections.try_each(connections.log_in, [contact])
-    if contact in connections.failures:
+    if connections.failures:
+        map_concurrently(connections.entries, connections.close_agent)
         return None
     if not is_dry_run:
         connections.acquire_fleet_mutex([contact], "apply")
@@ -62,7 +63,7 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
             return members
     except SteadError:
         pass
-    connections.close_agent(contact)  # It must not outlive an upgrade.
+    map_concurrently(connections.entries, connections.close_agent)  # None may outlive an upgrade.
     connections.release_fleet_mutex()  # The setup locks all hosts, in their order.
     return None
 
