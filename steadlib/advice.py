@@ -1,4 +1,7 @@
-"""Find the commands in a piece of advice, so that each can be given an environment."""
+"""Find the commands in a piece of advice, so that each can be given an environment.
+
+Advice is written for a fleet file. `adapt_for_project` turns it into advice for a project.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,38 @@ HINT: Final = re.compile(
     r"(?<![\w/.@=-])(?<!sudo )(?<!-u )(?<!on that host: )(?<!on each host: )stead "
     r"(?=(?:--on \S+ )?(?P<words>[a-z][a-z -]*))"
 )
+# The phrases of a fleet's advice, each with its counterpart for a project. SERVICE stands for the
+# project's application. A phrase is replaced before the ones below it.
+PROJECT_PHRASES: Final = (
+    (
+        r"replace it in \[hosts\] and run stead apply",
+        "remove it from DNS and from the project: stead host remove HOST",
+    ),
+    (r"stead apply(?: fleet\.toml)?(?: --retry)?(?: --rebuild [\w-]+)*", "stead up"),
+    (r"(?:correct the file and apply it), or try again", "correct the project, and deploy again"),
+    (r"update your copy of the fleet file, and apply it again", "git pull, and run stead up"),
+    (r"\bapply the file again", "run stead up"),
+    (r"stead fleet status(?: --check)?", "stead status"),
+    (r"stead fleet (releases|logs|password|maintenance|deployer|open)\b", r"stead \1"),
+    (r"stead rollout rollback SERVICE\.default", "stead rollback"),
+    (r"stead logs SERVICE(?![\w-])(?!\.\w)", "stead logs"),
+    (r"stead logs nginx(?![\w-])", "stead logs --web-server"),
+    (r"stead logs (SERVICE-[\w-]+)", r"stead --on HOST svc logs \1"),
+    (r"(stead (?:backup|restore|password|maintenance o(?:n|ff))) --service [\w-]+", r"\1"),
+    (r'\bin \[config\."SERVICE\.default"\.env\]', "with stead set"),
+    (r"\b(in|to|from) \[(?:fleet|hosts|service\.SERVICE)\]", r"\1 stead.toml"),
+    (r"(?<![\w@.:/-])@(?=\w)", ""),  # The entry of an SSH alias begins with this mark.
+)
+# A command that reaches a project from its directory, up to the place for `--env`.
+PROJECT_COMMAND: Final = (
+    r"(?<![\w/.@=-])(?<!sudo )(?<!on that host: )(?<!on each host: )stead (?:--on \S+ )?"
+    r"(?>up|down|status|logs(?: --web-server)?|run|open|set|unset|releases|rollback|backup|restore"
+    r"|notify|password|maintenance o(?:n|ff)|deployer (?:list|remove)|host (?:add|remove|reboot)"
+    r"|events|incident list|metrics|why|doctor|ring members|config history|certificate list"
+    r"|rollout (?:status|history|skip|resume)"
+    r"|svc (?:status|logs|restart|run-once|stop-job|accept-data))(?![\w-])"
+    r"(?: SERVICE(?:[.-]\w+)*)?+(?![^;,`\n]* --env )"
+)
 
 
 def add_environment(advice: str, selector: str) -> str:
@@ -21,3 +56,18 @@ def add_environment(advice: str, selector: str) -> str:
     if not selector:
         return advice
     return HINT.sub(lambda _: f"STEAD_ENV={shlex.quote(selector)} stead ", advice)
+
+
+def adapt_for_project(advice: str, service: str, environment: str) -> str:
+    """Return a fleet's advice with the commands and the file of a project.
+
+    `service` is the project's application, and `environment` is "" for production. Adapting the
+    result again changes nothing.
+    """
+    name = re.escape(service)
+    for phrase, replacement in PROJECT_PHRASES:
+        advice = re.sub(phrase.replace("SERVICE", name), replacement, advice)
+    if not environment:
+        return advice
+    option = f" --env {shlex.quote(environment)}"
+    return re.sub(PROJECT_COMMAND.replace("SERVICE", name), lambda hint: hint[0] + option, advice)

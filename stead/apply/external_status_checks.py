@@ -13,10 +13,11 @@ from typing import Final, Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
+from stead.apply.ring import Ring
 from steadlib.cli.invocation import Client
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
-from supervisor.fleet.messages import FleetStatus
+from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.health.core.observations import ProblemKind
 from supervisor.health.core.problem_summaries import UPGRADE_ADVICE, is_unmet
 from supervisor.model.verdict import Level
@@ -38,6 +39,12 @@ class StackInspector(Protocol):
 
     def check_stack(self) -> list[Problem] | None:
         """Return their problems, or None if Stead has created none."""
+
+
+def check_status(ring: Ring) -> FleetStatus:
+    """Return an owner's status after all hosts and this machine have made their checks."""
+    status = add_visits(ring.send(CheckFleetStatus()), has_logins=ring.client.has_logins)
+    return add_stack_check(status, ring.client)
 
 
 def lacks_verdict(status: FleetStatus) -> bool:

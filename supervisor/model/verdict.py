@@ -108,6 +108,13 @@ def is_serving(row: ServiceRow) -> bool:
     return row.ready and judge_main_process(row) is not ServiceVerdict.UNHEALTHY
 
 
+def is_service_healthy(row: ServiceRow) -> bool:
+    """Return whether a row of `svc status` needs no attention."""
+    if row.state in ("scheduled", "running"):  # These are the normal states of a job.
+        return True
+    return is_serving(row) and not row.degraded
+
+
 def label_state(state: str, verdict: ServiceVerdict) -> str:
     """Return the word to display for a process, in which a failure takes precedence."""
     return str(verdict) if verdict in PROCESS_FAILURES else state

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import click
 
-from stead.apply.external_status_checks import add_stack_check, add_visits
+from stead.apply.external_status_checks import check_status
+from stead.apply.ring import Ring
 from steadlib.cli import declare
 from steadlib.cli.console import (
     get_output_width,
@@ -100,9 +101,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     if check and not history:
-        client = choose_client(root)
-        reply = add_visits(send_through(client, CheckFleetStatus()), has_logins=client.has_logins)
-        reply = add_stack_check(reply, client)
+        reply = check_status(Ring(choose_client(root)))
     else:
         reply = send(root, GetFleetStatus())
     require_history(reply.history)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from stead.cli.project.hints import advise_for_project
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -41,6 +42,7 @@ class OpenProject(NamedTuple):
 def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
+    advise_for_project(project)
     with Connections(translate(project, checkout.path, Circumstances())) as connections:
         connections.choose_contact(connections.entries)
         ring = Ring(SshClient(connections), connections.fleet.owner)

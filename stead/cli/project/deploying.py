@@ -11,6 +11,7 @@ from contextlib import redirect_stdout
 
 from msgspec.structs import replace
 
+from stead.cli.project.hints import advise_for_project
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import find_clone
@@ -34,6 +35,7 @@ from steadlib.errors import ConflictError
 def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
     project = checkout.project
+    advise_for_project(project)
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,

@@ -6,6 +6,10 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from stead.cli.project.engine import uses_fleet_engine
+from stead.files import project_directory
+from stead.cli.project.status_gathering import fetch_report
+from stead.cli.project.status_report import StatusReport, StatusRow, show_report
 from stead.cli.project.operate import connect_hosts, no_service_argument
 from stead.cli.project.options import env_option
 from stead.hosts.options import show_equivalent_command
@@ -38,15 +42,6 @@ from supervisor.model.secrets import webhook
 from supervisor.model.verdict import Level
 
 
-class StatusRow(Struct):
-    host: str
-    service: str
-    state: str
-    release: str | None = None
-    because: str = ""  # The reason why the service is not healthy.
-    well: bool = False  # Whether the service is healthy.
-
-
 @declare.command(
     "status", "Show the status of this project on all its hosts", section=declare.Section.DEPLOY
 )
@@ -64,6 +59,9 @@ def status(environment: str, *, as_json: bool) -> int:
     This is equivalent to running `stead svc status`, `rollout status` and `certificate list` on the
     hosts.
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead svc status")
+        return show_report(fetch_report(checkout), as_json=as_json)
     with connect_hosts(environment, "stead svc status", is_quiet=True) as hosts:
         hosts.refuse_if_in_fleet("beside its fleet file, run stead --env fleet.toml status")
         if not hosts.running:
@@ -71,49 +69,16 @@ def status(environment: str, *, as_json: bool) -> int:
                 warn(str(error))
         host = hosts.choose_running_host()
         examination = examine(hosts, host)
-        checks, rows = examination.checks, build_service_rows(hosts)
-        overview, level = build_overview(hosts, host, examination), judge_project(checks)
-        has_failed = level is Level.FAILED
         # This check can be slow, and must not delay the diagnosis of an outage.
-        updates = [] if has_failed else refresh.list_outdated_warnings(hosts)
-        if as_json:
-            doubts = (Level.AT_RISK, Level.UNVERIFIED)
-            warnings = [check.summary for check in checks if check.result in doubts]
-            show_json(
-                {
-                    "health": VERDICTS[Level.FAILED if has_failed else Level.PASSED],
-                    "verdict": VERDICTS[level],
-                    **overview,
-                    "data_at_risk": examination.losses,
-                    "services": rows,
-                    "problems": [check.summary for check in checks if check.result is Level.FAILED],
-                    "warnings": [*warnings, *updates],
-                    "checks": checks,
-                }
-            )
-        else:
-            show_checks(checks)
-            for update in updates:
-                warn(update)
-            show_equivalent_command(["svc", "status"], "each host")
-            show_fields({"health": VERDICTS[level], **overview}, as_json=False)
-            columns = ("host", "service", "state", "release", "because")
-            show_rows(rows, columns, as_json=False, empty_message="")
-    return EXIT_DIFFERS if has_failed else 0
-
-
-def show_checks(checks: Sequence[Check]) -> None:
-    for check in checks:
-        if check.result is Level.PASSED:
-            continue
-        symptoms = sorted(check.symptoms, key=lambda item: item.kind not in VISITOR_EFFECTS)
-        show_problem(
-            check.result,
-            check.saw,
-            [symptom.saw for symptom in symptoms],
-            check.remedy,
-            hidden_note=", which --json lists",
+        has_failed = judge_project(examination.checks) is Level.FAILED
+        report = StatusReport(
+            checks=examination.checks,
+            overview=build_overview(hosts, host, examination),
+            rows=build_service_rows(hosts),
+            losses=examination.losses,
+            updates=[] if has_failed else refresh.list_outdated_warnings(hosts),
         )
+        return show_report(report, as_json=as_json)
 
 
 def build_service_rows(hosts: Hosts) -> list[StatusRow]:

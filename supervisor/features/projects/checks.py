@@ -21,37 +21,11 @@ from supervisor.model.backups.backup_state import BACKUP_GRACE_S, BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import Level
+from supervisor.model.project_checks import RANKS, VERDICTS, VISITOR_EFFECTS, Check, CheckKind, judge_project
+
+__all__ = ["RANKS", "VERDICTS", "VISITOR_EFFECTS", "Check", "CheckKind", "judge_project"]
 
 
-class CheckKind(StrEnum):
-    """What a check examines. A failure can explain only those of the same or a later kind."""
-
-    RETURNED_HOST = "returned host"
-    DATA_HOST = "data host"
-    HOST = "host"
-    DISK = "disk"
-    MEMORY = "memory"
-    TUNNEL = "tunnel"
-    DATABASE = "database"
-    PROXY = "proxy"
-    PORT = "port"
-    RELEASE = "release"
-    APPLICATION = "application"
-    RESPONSES = "responses"
-    SITE = "site"
-    ACCESS = "access"  # The password or the address list can be bypassed.
-    JOB = "job"
-    SERVICE = "service"  # A service that serves, but has another problem.
-    BACKUP = "backup"
-    ARCHIVE = "archive"  # The archiver, which copies the backups and PostgreSQL's log.
-    COPY = "copy"  # Whether the data exists anywhere but on its host.
-    CERTIFICATE = "certificate"
-    FORMER_HOST = "former host"
-    OTHER = "other"
-
-
-RANKS: Final[Mapping[str, int]] = {kind: rank for rank, kind in enumerate(CheckKind)}
-VISITOR_EFFECTS: Final = frozenset({CheckKind.RESPONSES, CheckKind.SITE})
 CLIENT_EFFECTS: Final = VISITOR_EFFECTS | {
     CheckKind.RELEASE,
     CheckKind.APPLICATION,
@@ -85,40 +59,6 @@ FORWARDED_COMMAND: Final = re.compile(
     r"(?: [\w.-]+)?(?: --process \S+)?)$"
 )
 BACKUP_TO_EXAMPLE: Final = 'backup-to = "s3://BUCKET/PREFIX"'
-VERDICTS: Final = {
-    Level.FAILED: "needs attention",
-    Level.AT_RISK: "at risk",
-    Level.UNVERIFIED: "unverified",
-    Level.PASSED: "healthy",
-}
-
-
-class Check(Struct, frozen=True, kw_only=True):
-    """What one check saw, and what to do about it."""
-
-    kind: str  # A `CheckKind`, or a kind of a later version.
-    result: Level = Level.FAILED
-    subject: str = ""  # What was examined, such as a service, a domain or a port.
-    host: str = ""  # The login of the affected host, or "" if all hosts are affected.
-    saw: str
-    advice: str = ""
-    command: str = ""
-    since: float = 0.0  # The Unix time at which the problem began, or 0 if that is unknown.
-    symptoms: tuple[Check, ...] = ()  # The failures that this one explains.
-
-    @property
-    def rank(self) -> int:
-        return RANKS.get(self.kind, len(RANKS))
-
-    @property
-    def remedy(self) -> str:
-        return ": ".join(filter(None, (self.advice, self.command)))
-
-    @property
-    def summary(self) -> str:
-        return f"{self.saw}; next: {self.remedy}" if self.remedy else self.saw
-
-
 def explains(cause: Check, effect: Check, data_host: str) -> bool:
     """Return whether a failure is to be expected, given another. `data_host` is a login."""
     if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL and effect.host:
@@ -158,11 +98,6 @@ def group_by_cause(checks: Iterable[Check], data_host: str) -> list[Check]:
         else:
             groups[check] = []
     return [replace(cause, symptoms=tuple(symptoms)) for cause, symptoms in groups.items()]
-
-
-def judge_project(checks: Sequence[Check]) -> Level:
-    """Return the worst result. A project for which nothing was checked is unverified."""
-    return min((check.result for check in checks), key=list(Level).index, default=Level.UNVERIFIED)
 
 
 def format_ssh_command(login: str, script: str) -> str:

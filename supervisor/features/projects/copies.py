@@ -17,12 +17,14 @@ from steadlib.cli.duration import describe_duration
 from supervisor.features.projects.record import Record, Restore
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.log_state import LogState
+from supervisor.model.backups.data_loss import FILES, DataLoss
+
+__all__ = ["FILES", "DataLoss"]
 
 COPY_STATE_FILE: Final = "copy.json"
 # A working archiver touches this file in the project's directory every few seconds.
 HEARTBEAT_FILE: Final = "archiver.alive"
 PORT_TAKEN_FILE: Final = "archiver.port-taken"  # This exists while the copy server cannot listen.
-FILES: Final = "files"  # The kind of data that includes SQLite databases and the settings.
 # How far a working log archive lags behind, on the copy host and at a remote location.
 STREAM_LAG_S: Final = 2
 UPLOAD_LAG_S: Final = 60
@@ -60,39 +62,6 @@ class Copy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def without_progress(self) -> Copy:
         """Return a value that stays the same while the log is arriving, for gossip."""
         return replace(self, log_until=0.0) if self.log_lag_s else self
-
-
-class DataLoss(Struct, frozen=True, kw_only=True):
-    """How much of one kind of data would be lost with the data host.
-
-    `loss_s` is the length of the period whose writes would be lost, or None if there is no copy.
-    `saved_until` is None in that case too, and while the copy is continuous.
-    """
-
-    data: str
-    copy: str | None = None
-    saved_until: float | None = None
-    loss_s: int | None = None
-
-    @property
-    def title(self) -> str:
-        server = BACKING_SERVICES.get(self.data)
-        return server.title if server else self.data
-
-    @property
-    def extent(self) -> str:
-        if self.loss_s is None:
-            return "everything"
-        if self.saved_until is None:
-            return f"the last {describe_duration(self.loss_s)} at most"
-        return f"changes since {datetime.fromtimestamp(self.saved_until, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-    @property
-    def summary(self) -> str:
-        if self.loss_s is None:
-            return f"{self.title}: {self.extent} (no copy)"
-        age = f"{describe_duration(self.loss_s)} ago, " if self.saved_until else ""
-        return f"{self.title}: {self.extent} ({age}copy at {self.copy})"
 
 
 def build_copy(

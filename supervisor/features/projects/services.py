@@ -12,7 +12,9 @@ from typing import Final
 from hart.runtime.backing_services import BACKING_SERVICES
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.storage.project_paths import BACKUP_PACKAGE
-from supervisor.model.verdict import is_serving
+from supervisor.model.verdict import is_service_healthy
+
+__all__ = ["is_service_healthy"]
 
 ARCHIVER_SUFFIX: Final = "-archiver"
 # The service group whose files announce the outcomes of cutovers to the other hosts.
@@ -50,8 +52,3 @@ def list_project_groups(service: str) -> list[str]:
     return [f"{name}.default" for name in (service, *list_possible_servers(service))]
 
 
-def is_service_healthy(row: ServiceRow) -> bool:
-    """Return whether a row of `svc status` needs no attention."""
-    if row.state in ("scheduled", "running"):  # These are the normal states of a job.
-        return True
-    return is_serving(row) and not row.degraded

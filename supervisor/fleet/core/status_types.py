@@ -123,6 +123,8 @@ class Problem(Struct, frozen=True, kw_only=True):
     text: str
     symptoms: tuple[str, ...]
     next_step: str
+    need: str = ""  # The kind of requirement that the cause itself contradicts, if any.
+    topic: str = ""  # That requirement's domain, process or bound group.
 
 
 class RequirementState(StrEnum):

@@ -185,4 +185,6 @@ def _build_problem(similar: Sequence[Observation], effects: Sequence[Observation
         text=cause.describe(),
         symptoms=tuple(dict.fromkeys(symptoms)),
         next_step=cause.first.next_step,
+        need=cause.first.need or "",
+        topic=cause.first.topic,
     )

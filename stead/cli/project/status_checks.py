@@ -1,0 +1,230 @@
+"""Translate the fleet's verdict on a project into the checks that `stead status` shows.
+
+Each *problem* of the verdict becomes a check with its symptoms, and each requirement that is met
+becomes a check that has passed. The results follow `stead fleet status --check`, except that:
+
+- A requirement that is unknown, or that the hosts are still working on, is only unverified.
+- A change that was rolled back is no check, because the previous release serves.
+- A maintenance page or a password that keeps visitors out on purpose has passed.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from stead.cli.project.hints import build_adapter
+from stead.files.project_file import Project
+from steadlib.listing import summarize_names
+from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
+from supervisor.fleet.messages import FleetStatus
+from supervisor.health.core.observations import ProblemKind
+from supervisor.health.core.problem_summaries import CHANGING
+from supervisor.health.core.requirements import Need
+from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.project_checks import Check, CheckKind
+from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.verdict import Level
+
+KINDS_BY_PROBLEM: Final[Mapping[str, CheckKind]] = {
+    ProblemKind.HOST_RETIRED: CheckKind.FORMER_HOST,
+    ProblemKind.DISK_FULL: CheckKind.DISK,
+    ProblemKind.LOW_MEMORY: CheckKind.MEMORY,
+    ProblemKind.JOB_FAILED: CheckKind.JOB,
+    ProblemKind.NO_CERTIFICATE: CheckKind.CERTIFICATE,
+    ProblemKind.DEGRADED: CheckKind.SERVICE,
+}
+# Any other requirement has the kind of its service.
+KINDS_BY_NEED: Final[Mapping[str, CheckKind]] = {
+    Need.HOST: CheckKind.HOST,
+    Need.SETTINGS: CheckKind.RELEASE,
+    Need.PROCESSES: CheckKind.JOB,
+    Need.SITE: CheckKind.SITE,
+    Need.VISIT: CheckKind.SITE,
+    Need.BACKUP: CheckKind.BACKUP,
+    Need.CONFINEMENT: CheckKind.SERVICE,
+    Need.FIREWALL: CheckKind.ACCESS,
+    Need.TUNNEL: CheckKind.TUNNEL,
+    Need.DEPOT: CheckKind.OTHER,
+    Need.SECRET: CheckKind.OTHER,
+}
+# These are only risks if they contradict no requirement. Any other problem is an open incident.
+RISKS: Final = (
+    ProblemKind.NOTICE,
+    ProblemKind.HOST_RETIRED,
+    ProblemKind.DRIFT,
+    ProblemKind.JOB_FAILED,
+    ProblemKind.UNVERIFIED,
+    ProblemKind.CHANGING,
+)
+# A remedy that ends with one command, which a program can then run.
+REMEDY: Final = re.compile(r"(?:(?P<advice>.*): )?(?P<command>stead [^;,:`]+)")
+BACKUP_TO_EXAMPLE: Final = 'backup-to = "s3://BUCKET/PREFIX"'
+
+
+class ProjectHosts(Struct, frozen=True, kw_only=True):
+    """The hosts of a project, each under its login, as in `root@web1`."""
+
+    logins: Mapping[str, str]  # By the name in the ring.
+    data_login: str = ""  # The host with the servers' data, if there are any.
+    unreachable: Mapping[str, str] = {}  # Why this machine cannot reach some of them.
+
+
+def list_checks(status: FleetStatus, project: Project, hosts: ProjectHosts) -> list[Check]:
+    """Return the checks from worst to best."""
+    checks = [
+        check
+        for problem in status.problems
+        if not is_rollback(problem)
+        for check in _translate_problem(problem, project, hosts)
+    ]
+    lost = {check.host for check in checks if check.kind in (CheckKind.HOST, CheckKind.DATA_HOST)}
+    checks += [
+        Check(
+            kind=CheckKind.HOST,
+            subject=login,
+            host=login,
+            saw=f"{login} is unreachable from this machine",
+            advice=reason,
+        )
+        for login, reason in hosts.unreachable.items()
+        if login not in lost
+    ]
+    checks += _check_copies(status.data, project)
+    checks += [
+        _translate_requirement(row, project, hosts)
+        for row in status.requirements
+        if row.state is RequirementState.MET
+    ]
+    levels = list(Level)
+    return sorted(checks, key=lambda check: (levels.index(check.result), check.rank))
+
+
+def is_rollback(problem: Problem) -> bool:
+    return problem.kind == ProblemKind.ROLLED_BACK and not problem.symptoms
+
+
+def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) -> Iterator[Check]:
+    adapt, result = build_adapter(project), _choose_result(problem, project)
+    remedy = adapt(problem.next_step)
+    parts = REMEDY.fullmatch(remedy)
+    check = Check(
+        kind=_classify_problem(problem, project),
+        result=result,
+        subject=problem.topic or problem.group.partition(".")[0],
+        host=_find_login(problem.hosts, hosts),
+        saw=_name_services(adapt(problem.text), project),
+        advice=(parts["advice"] or "") if parts else remedy,
+        command=parts["command"] if parts else "",
+        symptoms=tuple(
+            Check(kind=CheckKind.UNCLASSIFIED, result=result, saw=_name_services(text, project))
+            for text in map(adapt, problem.symptoms)
+        ),
+    )
+    if problem.kind != ProblemKind.HOST_LOST:
+        yield check
+        return
+    lost = [hosts.logins.get(name, name) for name in problem.hosts]
+    survivors = [login for login in hosts.logins.values() if login not in lost]
+    first, *others = sorted(lost, key=lambda login: login != hosts.data_login)
+    yield replace(_describe_loss(first, survivors, project, hosts), symptoms=check.symptoms)
+    yield from (_describe_loss(login, survivors, project, hosts) for login in others)
+
+
+def _describe_loss(
+    login: str, survivors: list[str], project: Project, hosts: ProjectHosts
+) -> Check:
+    advice = "start or reconnect the host; or, if it is permanently lost, remove it from DNS"
+    if login != hosts.data_login:
+        return Check(
+            kind=CheckKind.HOST,
+            subject=login,
+            host=login,
+            saw=f"{login} is unreachable",
+            advice=f"{advice} and from the project",
+            command=project.format_command(f"host remove {shlex.quote(login)}"),
+        )
+    options = "".join(f" --host {shlex.quote(survivor)}" for survivor in survivors)
+    return Check(
+        kind=CheckKind.DATA_HOST,
+        subject=login,
+        host=login,
+        saw=f"the host with the data, {login}, is missing",
+        advice=f"{advice} and restore the last backup",
+        command=project.format_command(f"restore{options}"),
+    )
+
+
+def _choose_result(problem: Problem, project: Project) -> Level:
+    if problem.level in (CHANGING, Level.UNVERIFIED):
+        return Level.UNVERIFIED
+    if problem.level != Level.AT_RISK or problem.kind not in RISKS:
+        return Level.FAILED
+    return Level.PASSED if _is_site_notice(problem, project) else Level.AT_RISK
+
+
+def _is_site_notice(problem: Problem, project: Project) -> bool:
+    return problem.kind == ProblemKind.NOTICE and problem.topic in project.domains
+
+
+def _classify_problem(problem: Problem, project: Project) -> CheckKind:
+    if _is_site_notice(problem, project):
+        return CheckKind.SITE
+    is_about_ports = problem.need == Need.VISIT and bool(problem.hosts)
+    if is_about_ports:  # The host itself has judged the page.
+        return CheckKind.PORT
+    return KINDS_BY_PROBLEM.get(problem.kind) or _classify(problem.need, problem.group, project)
+
+
+def _classify(need: str, group: str, project: Project) -> CheckKind:
+    kinds_by_group = {
+        "": CheckKind.OTHER,
+        project.group: CheckKind.APPLICATION,
+        PROXY_GROUP: CheckKind.PROXY,
+        NETWORK_GROUP: CheckKind.TUNNEL,
+    }
+    return KINDS_BY_NEED.get(need) or kinds_by_group.get(group, CheckKind.DATABASE)
+
+
+def _translate_requirement(row: RequirementRow, project: Project, hosts: ProjectHosts) -> Check:
+    service = row.group.partition(".")[0]
+    place = " on ".join(filter(None, (service, summarize_names(row.hosts))))
+    return Check(
+        kind=_classify(row.need, row.group, project),
+        result=Level.PASSED,
+        subject=row.topic or service,
+        host=_find_login(row.hosts, hosts),
+        saw=_name_services(": ".join(filter(None, (place, row.evidence))), project),
+    )
+
+
+def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:
+    """Report the data whose only backups are on its own host."""
+    names = [item.service for item in data if item.has_data and item.place == HOST_PLACE]
+    if not names:
+        return []
+    check = Check(
+        kind=CheckKind.COPY,
+        result=Level.AT_RISK,
+        saw=f"the data of {', '.join(names)} has no copy elsewhere, and would be lost with its host",
+        advice=f"add a line such as {BACKUP_TO_EXAMPLE} to stead.toml, and run",
+        command=project.format_command("up"),
+    )
+    return [check]
+
+
+def _find_login(names: tuple[str, ...], hosts: ProjectHosts) -> str:
+    """Return the login of the only affected host, or else ""."""
+    return hosts.logins.get(names[0], names[0]) if len(names) == 1 else ""
+
+
+def _name_services(text: str, project: Project) -> str:
+    """Replace the project's groups with their services, because a project has no other groups."""
+    return re.sub(rf"\b({re.escape(project.service)}(?:-\w+)?)\.default\b", r"\1", text)
