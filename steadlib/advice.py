@@ -29,7 +29,7 @@ PROJECT_PHRASES: Final = (
     (r"stead fleet (releases|logs|password|maintenance|deployer|open)\b", r"stead \1"),
     (r"stead rollout rollback SERVICE\.default", "stead rollback"),
     (r"stead logs SERVICE(?![\w-])(?!\.\w)", "stead logs"),
-    (r"stead logs nginx(?![\w-])", "stead logs --web-server"),
+    (r"stead logs web-server(?![\w-])", "stead logs --web-server"),
     (r"stead logs (SERVICE-[\w-]+)", r"stead --on HOST svc logs \1"),
     (r"(stead (?:backup|restore|password|maintenance o(?:n|ff))) --service [\w-]+", r"\1"),
     (r'\bin \[config\."SERVICE\.default"\.env\]', "with stead set"),

@@ -78,5 +78,3 @@ class Check(Struct, frozen=True, kw_only=True):
 def judge_project(checks: Sequence[Check]) -> Level:
     """Return the worst result. A project for which nothing was checked is unverified."""
     return min((check.result for check in checks), key=list(Level).index, default=Level.UNVERIFIED)
-
-

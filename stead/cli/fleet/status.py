@@ -22,10 +22,9 @@ from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.client.sending import choose_client, send, send_through
+from supervisor.client.sending import choose_client, send
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.messages import (
-    CheckFleetStatus,
     FleetRevision,
     FleetStatus,
     GetFleet,

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
-from stead.cli.project.hints import advise_for_project
 from stead.apply.ring import Ring
+from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, get_server_role, translate
@@ -39,12 +39,12 @@ class OpenProject(NamedTuple):
 
 
 @contextmanager
-def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
+def open_project(checkout: ProjectDirectory, *, is_quiet: bool = False) -> Iterator[OpenProject]:
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
     advise_for_project(project)
     with Connections(translate(project, checkout.path, Circumstances())) as connections:
-        connections.choose_contact(connections.entries)
+        connections.choose_contact(connections.entries, is_quiet=is_quiet)
         ring = Ring(SshClient(connections), connections.fleet.owner)
         state = ring.fetch_state()
         declared = state.fleet.declaration.services.get(project.service)

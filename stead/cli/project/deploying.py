@@ -11,7 +11,6 @@ from contextlib import redirect_stdout
 
 from msgspec.structs import replace
 
-from stead.cli.project.hints import advise_for_project
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import find_clone
@@ -20,6 +19,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate

@@ -20,10 +20,12 @@ from steadlib.spelling import did_you_mean
 
 
 @contextmanager
-def open_running_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
+def open_running_project(
+    checkout: ProjectDirectory, *, is_quiet: bool = False
+) -> Iterator[OpenProject]:
     """Open a project, or raise NotFoundError if it is down or not deployed."""
     project = checkout.project
-    with open_project(checkout) as opened:
+    with open_project(checkout, is_quiet=is_quiet) as opened:
         if not opened.state.fleet.declaration.services[project.service].parse().should_run:
             raise NotFoundError(project.service, "is down", next=project.format_command("up"))
         yield opened

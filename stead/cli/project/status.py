@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from msgspec import Struct
-
 from stead.cli.project.engine import uses_fleet_engine
-from stead.files import project_directory
-from stead.cli.project.status_gathering import fetch_report
-from stead.cli.project.status_report import StatusReport, StatusRow, show_report
 from stead.cli.project.operate import connect_hosts, no_service_argument
 from stead.cli.project.options import env_option
-from stead.hosts.options import show_equivalent_command
+from stead.cli.project.status_gathering import fetch_report
+from stead.cli.project.status_report import StatusReport, StatusRow, show_report
+from stead.files import project_directory
 from stead.project.health.examination import (
     Examination,
     examine,
@@ -22,16 +17,12 @@ from stead.project.health.examination import (
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, refresh, web
 from steadlib.cli import declare
-from steadlib.cli.console import show_fields, show_json, show_rows, warn
+from steadlib.cli.console import warn
 from steadlib.cli.duration import describe_duration
 from steadlib.cli.options import json_option
-from steadlib.cli.problems import show_problem
-from steadlib.errors import EXIT_DIFFERS, NotFoundError
+from steadlib.errors import NotFoundError
 from supervisor.base import clock
 from supervisor.features.projects.checks import (
-    VERDICTS,
-    VISITOR_EFFECTS,
-    Check,
     CheckKind,
     judge_project,
 )

@@ -213,7 +213,7 @@ def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:
     check = Check(
         kind=CheckKind.COPY,
         result=Level.AT_RISK,
-        saw=f"the data of {', '.join(names)} has no copy elsewhere, and would be lost with its host",
+        saw=f"the data of {', '.join(names)} has no copy elsewhere, and depends on its host",
         advice=f"add a line such as {BACKUP_TO_EXAMPLE} to stead.toml, and run",
         command=project.format_command("up"),
     )

@@ -81,7 +81,7 @@ def describe_deployment(
     if not revisions:
         return ""
     first = min(revisions, key=lambda item: item.revision)
-    source = f"commit {first.checkout}" if first.checkout else "a directory without Git"
+    source = f"commit {first.checkout}" if first.checkout else "a directory without a commit"
     return f"{source} by {first.author}, {describe_duration(max(0, round(now_s - first.at)))} ago"
 
 

@@ -8,10 +8,8 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from enum import StrEnum
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from supervisor.features.projects.copies import FILES, DataLoss, has_copy
@@ -19,9 +17,16 @@ from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
 from supervisor.model.backups.backup_state import BACKUP_GRACE_S, BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.project_checks import (
+    RANKS,
+    VERDICTS,
+    VISITOR_EFFECTS,
+    Check,
+    CheckKind,
+    judge_project,
+)
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.verdict import Level
-from supervisor.model.project_checks import RANKS, VERDICTS, VISITOR_EFFECTS, Check, CheckKind, judge_project
 
 __all__ = ["RANKS", "VERDICTS", "VISITOR_EFFECTS", "Check", "CheckKind", "judge_project"]
 
@@ -59,6 +64,8 @@ FORWARDED_COMMAND: Final = re.compile(
     r"(?: [\w.-]+)?(?: --process \S+)?)$"
 )
 BACKUP_TO_EXAMPLE: Final = 'backup-to = "s3://BUCKET/PREFIX"'
+
+
 def explains(cause: Check, effect: Check, data_host: str) -> bool:
     """Return whether a failure is to be expected, given another. `data_host` is a login."""
     if cause.kind in HOST_KINDS and effect.kind == CheckKind.TUNNEL and effect.host:

@@ -6,18 +6,15 @@ Times are Unix times, and 0 means never.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hart.runtime.backing_services import BACKING_SERVICES
-from steadlib.cli.duration import describe_duration
 from supervisor.features.projects.record import Record, Restore
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.backups.log_state import LogState
 from supervisor.model.backups.data_loss import FILES, DataLoss
+from supervisor.model.backups.log_state import LogState
 
 __all__ = ["FILES", "DataLoss"]
 

@@ -50,5 +50,3 @@ def has_foreign_archiver(service: str, loaded: Mapping[str, ServiceRow]) -> bool
 def list_project_groups(service: str) -> list[str]:
     """Return the groups of the application and of the servers that it may need."""
     return [f"{name}.default" for name in (service, *list_possible_servers(service))]
-
-

@@ -44,5 +44,3 @@ class DataLoss(Struct, frozen=True, kw_only=True):
             return f"{self.title}: {self.extent} (no copy)"
         age = f"{describe_duration(self.loss_s)} ago, " if self.saved_until else ""
         return f"{self.title}: {self.extent} ({age}copy at {self.copy})"
-
-
