@@ -179,7 +179,7 @@ def run_for_project(args: list[str]) -> int | None:
 
     if not command.environment and find_project_path(Path.cwd()) is None:
         return None
-    from stead.project.forwarding import run_on_project_host
+    from stead.cli.project.forwarding import run_on_project_host
 
     return run_on_project_host(command.args, command.host, command.environment)
 

@@ -1,6 +1,6 @@
 """Decide whether a fleet command is meant for the hosts of the current directory's project.
 
-stead/project/forwarding.py runs such a command.
+stead/cli/project/forwarding.py runs such a command.
 """
 
 from collections.abc import Mapping, Sequence

@@ -276,6 +276,13 @@ class ReadLogs(Operation[None], tag="logs"):
     json: bool = False
 
 
+class TryWebhook(Operation[None], tag="try_webhook"):
+    address: str
+    secret: str
+    service: str
+    by: str
+
+
 class ListVersions(Operation[dict[str, int]], tag="documents"):
     pass
 

@@ -12,20 +12,16 @@ from contextlib import redirect_stdout
 import click
 
 from stead.apply.confirmation import has_terminal
-from stead.apply.options import ApplyOptions
-from stead.apply.outdated_checkout import find_clone
-from stead.apply.packages.releases import BuildOptions
+from stead.apply.deployers import build_removal_options, show_keys, show_removal
 from stead.apply.ring import Ring
 from stead.cli.fleet.applying import apply_anywhere
 from stead.cli.fleet.routing import fetch_fleet_state
 from stead.files.destination import select_fleet
 from stead.files.env_option import selector_option
 from stead.hosts.options import yes_option
-from stead.plan.build_records import get_key_name, list_deployer_keys
+from stead.plan.build_records import list_deployer_keys
 from steadlib.cli import declare
-from steadlib.cli.console import show_outcome, show_rows
 from steadlib.cli.options import json_option, root_option
-from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.messages import GetFleet
 
 
@@ -40,9 +36,7 @@ def list_deployers(root: str | None, *, as_json: bool) -> None:
     Beside fleet.toml, you can also run this command as `stead deployer list`.
     """
     declaration = Ring.choose(root).send(GetFleet()).declaration
-    keys = sorted(map(get_key_name, declaration.origin_keys))
-    rows = [{"person": declaration.deployers.get(key), "key": key} for key in keys]
-    show_rows(rows, ("person", "key"), as_json=as_json, empty_message="the file trusts no keys")
+    show_keys(declaration, "the file trusts no keys", as_json=as_json)
 
 
 @declare.command(
@@ -63,17 +57,8 @@ def remove(person: str, selector: str, *, yes: bool, as_json: bool) -> None:
     fleet = select_fleet(selector)
     declaration = fetch_fleet_state(fleet).declaration
     keys = list_deployer_keys(declaration, person)
-    options = ApplyOptions(
-        root=None,
-        dry_run=False,
-        yes=yes,
-        can_prompt=has_terminal() and not as_json,
-        as_json=False,
-        wait_s=FLEET_WAIT_S,
-        clone=find_clone(str(fleet.path)),
-        builds=BuildOptions(pinned=declaration.list_built_releases(), removed_keys=tuple(keys)),
-    )
+    can_prompt = has_terminal() and not as_json
+    options = build_removal_options(fleet, declaration, keys, yes=yes, can_prompt=can_prompt)
     with redirect_stdout(sys.stderr):  # The command prints only its own result.
         apply_anywhere(fleet, options)
-    outcome = f"the hosts no longer trust {', '.join(keys)}; next: revoke the user's SSH access"
-    show_outcome({"removed": keys}, outcome, as_json=as_json)
+    show_removal(keys, as_json=as_json)

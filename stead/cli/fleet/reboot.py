@@ -13,18 +13,25 @@ from functools import partial
 from pathlib import Path
 
 import click
+from msgspec.structs import replace
 
 from stead.cli.fleet.connecting import connect_to_fleet
+from stead.cli.project.connecting import OpenProject, open_project
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.reboot import describe_for_reboot
+from stead.cli.project.running import find_data_entry
 from stead.environments import PRODUCTION
+from stead.files import project_directory
 from stead.files.destination import can_log_in, select_fleet
 from stead.files.env_option import Selector, has_project, selector_option
 from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.login import Login
 from stead.hosts.options import yes_option
 from stead.hosts.reboot import REBOOT_TIMEOUT_S, RebootedHosts, confirm_and_reboot
 from stead.hosts.running_jobs import Scope
 from stead.project_location import PROJECT_FILE
+from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.private_network import are_links_up
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome
@@ -47,6 +54,35 @@ def select_jobs(members: Sequence[HostConnection], host: HostConnection, wait_s:
     return Scope({**clients, host: list(host.services)}, wait_s)
 
 
+def describe_hosts(connections: Connections) -> RebootedHosts:
+    """Connect to all hosts. No host is rebooted while one of them is missing."""
+    members = map_concurrently(connections.entries, connections.open_member)
+    map_concurrently(members, HostConnection.refresh_services)
+    return RebootedHosts(
+        members=members,
+        cleanup=connections,
+        file=connections.fleet.source,
+        last_label=members[0].label,
+        status_command="stead fleet status",
+        reboot_command="stead host reboot",
+        lock=partial(connections.acquire_both_mutexes, connections.entries, "host reboot"),
+        select_jobs=partial(select_jobs, members),
+        are_links_up=partial(are_links_up, connections.read_state(connections.entries[0])),
+    )
+
+
+def describe_project_hosts(opened: OpenProject) -> RebootedHosts:
+    project, hosts = opened.checkout.project, describe_hosts(opened.connections)
+    data_entry = find_data_entry(opened)
+    return replace(
+        hosts,
+        service=project.service,
+        last_label=Login.parse(data_entry).label if data_entry else hosts.last_label,
+        status_command=project.format_command("status"),
+        reboot_command=project.format_command("host reboot"),
+    )
+
+
 @contextmanager
 def connect(text: str) -> Iterator[RebootedHosts]:
     """Connect to the hosts of this directory's project, or else to those of the selected fleet.
@@ -62,6 +98,10 @@ def connect(text: str) -> Iterator[RebootedHosts]:
     has_fleet = Path(selector.file).is_file() and not is_for_project
     fleet = select_fleet(text) if selector.names_file or has_fleet else None
     if fleet is None or (has_project() and not selector.names_file and not can_log_in(fleet)):
+        if uses_fleet_engine():
+            with open_project(project_directory.find_project(selector.environment)) as opened:
+                yield describe_project_hosts(opened)
+            return
         with connect_hosts(selector.environment, is_quiet=True) as hosts:
             yield describe_for_reboot(hosts)
         return
@@ -70,19 +110,7 @@ def connect(text: str) -> Iterator[RebootedHosts]:
         raise UsageError(fleet.source, cause, next="set reboot-at in [fleet], or reboot each host")
     with connect_to_fleet(fleet) as connections:
         say(f"using the fleet {fleet.name} from {fleet.source}")
-        members = map_concurrently(connections.entries, connections.open_member)
-        map_concurrently(members, HostConnection.refresh_services)
-        yield RebootedHosts(
-            members=members,
-            cleanup=connections,
-            file=fleet.source,
-            last_label=members[0].label,
-            status_command="stead fleet status",
-            reboot_command="stead host reboot",
-            lock=partial(connections.acquire_both_mutexes, connections.entries, "host reboot"),
-            select_jobs=partial(select_jobs, members),
-            are_links_up=partial(are_links_up, connections.read_state(connections.entries[0])),
-        )
+        yield describe_hosts(connections)
 
 
 @declare.command(

@@ -17,16 +17,14 @@ from stead.apply.ring import Ring
 from stead.cli.fleet.connecting import connect_to_fleet
 from stead.cli.fleet.routing import find_local_machine
 from stead.clones import get_deployer_name
-from stead.environments import with_caller
 from stead.files.destination import Destination, choose_destination, select_fleet
 from stead.files.env_option import selector_option
 from stead.files.fleet_file import FleetFile
 from stead.hosts import dashboard
+from stead.hosts.attached_commands import format_exec_command, run_attached
 from stead.hosts.dashboard_tunnel import serve_signed_in
 from stead.hosts.logs import format_logs_command, log_options, normalize_since, show_merged_logs
 from stead.hosts.operations import ReadLogs
-from stead.hosts.options import show_equivalent_command
-from stead.hosts.preflight import PROGRAM
 from stead.targets.ssh.connections import Connections
 from steadlib.cli import declare
 from steadlib.cli.console import say
@@ -164,14 +162,12 @@ def run(
     if command[0].partition("=")[0] in ("--env", "-e", "--host"):
         # The command would otherwise run in production, although the user has named staging.
         raise UsageError(command[0], "must come before SERVICE", next="move the option")
-    arguments = ["svc", "exec", *(["--plain"] if plain else []), service, *command]
+    arguments = format_exec_command(service, command, is_plain=plain)
     if require_login(fleet, f"on a host, run stead svc exec {service}") is Destination.THIS_MACHINE:
         return run_locally(fleet, arguments)
     with list_service_hosts(fleet, service, host) as (connections, entries):
         connections.choose_contact(entries)
-        target = connections.open_contact()
-        show_equivalent_command(arguments, target.shown_name)
-        return target.ssh.run_attached(with_caller([PROGRAM, *arguments], selector))
+        return run_attached(connections.open_contact().ssh, arguments, selector)
 
 
 @declare.command("fleet open", "Open the fleet's dashboard in a browser")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import click
 
+from stead.cli.project import deployer_keys
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
+from stead.files import project_directory
 from stead.hosts.host import map_concurrently
 from stead.project.agent_protocol.operations import ForgetKeys
 from steadlib.cli import declare
@@ -20,6 +23,9 @@ from steadlib.spelling import did_you_mean
 @json_option
 def list_deployers(environment: str, *, as_json: bool) -> None:
     """List the users and CI jobs whose packages the hosts accept, with their signing keys."""
+    if uses_fleet_engine():
+        deployer_keys.show_keys(project_directory.find_project(environment), as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
         deployers = sorted((person, key) for key, person in hosts.project_record.deployers.items())
         rows = [{"person": person, "key": key} for person, key in deployers]
@@ -47,6 +53,10 @@ def remove(person: str, environment: str, *, as_json: bool) -> None:
 
     Example:  stead deployer remove ann@example.org
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment)
+        deployer_keys.remove_keys(checkout, person, as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
         hosts.lock("deployer remove")
         hosts.require_all_connected("the key would remain on that host")

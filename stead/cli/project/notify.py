@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import os
-from urllib.parse import urlsplit
 
 import click
 
 from hart.config.secret_generation import generate_secret
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.cli.project.settings import read_secret
+from stead.cli.project.webhook import change_webhook, show_webhook
 from stead.environments import format_project_command
+from stead.files import project_directory
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
+from stead.hosts.operations import TryWebhook
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.hosts.ring import wait_for_replication
-from stead.project.agent_protocol.operations import StoreSecrets, TryWebhook
+from stead.project.agent_protocol.operations import StoreSecrets
 from stead.project.hosts import Host
 from stead.project.steps import settings
 from steadlib.cli import declare
-from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
 from supervisor.features.notifications.core.chat import PayloadFormat, with_format
 from supervisor.features.notifications.message import SECRET_VARIABLE, validate_webhook_url
@@ -60,6 +62,10 @@ def notify(
         webhook_url = validate_webhook_url(entered_url)
     if webhook_url and payload_format:
         webhook_url = with_format(webhook_url, payload_format)
+    if uses_fleet_engine():
+        change_webhook(project_directory.find_project(environment), webhook_url, yes=yes)
+        show_webhook(webhook_url, as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
         hosts.lock("notify")
         map_concurrently(hosts.configured, Host.refresh_ring_status)
@@ -84,7 +90,7 @@ def notify(
                 host.label,
             )
             settings.delete_secrets(host, SECRETS_GROUP, stored_secret_names)
-            show_outcome({"notifications": None}, "notifications are disabled", as_json=as_json)
+            show_webhook("", as_json=as_json)
             return
         show_equivalent_command(
             ["config", "apply", "--secret", SECRETS_GROUP, URL_SECRET_NAME], host.label
@@ -108,9 +114,4 @@ def notify(
         )
         wait_for_replication(host, hosts.connected)
         settings.share_webhook_secrets(hosts)
-        server = urlsplit(webhook_url).hostname
-        show_outcome(
-            {"notifications": server},
-            f"notifications will be sent to {server}; the test message was delivered",
-            as_json=as_json,
-        )
+        show_webhook(webhook_url, as_json=as_json)

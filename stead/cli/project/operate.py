@@ -13,14 +13,16 @@ import click
 from click import Context
 from msgspec.structs import replace
 
+from stead.cli.project import host_access
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.options import env_option
+from stead.cli.project.running import find_login
 from stead.environments import with_caller
 from stead.files import project_directory
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.killed_processes import KillReport
-from stead.hosts.login import Login
 from stead.hosts.logs import (
     format_logs_command,
     log_options,
@@ -33,12 +35,10 @@ from stead.hosts.preflight import PROGRAM
 from stead.project import job_scopes
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, operators, states
-from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, UsageError
-from steadlib.spelling import did_you_mean
+from steadlib.errors import UsageError
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -68,11 +68,7 @@ def connect_hosts(
     checkout = project_directory.find_project(environment, local_command=local_command)
     project = checkout.project
     if host is not None:
-        chosen = tuple(login for login in project.hosts if login.label == Login.parse(host).label)
-        if not chosen:
-            suggestion = did_you_mean(host, [login.label for login in project.hosts])
-            raise NotFoundError(f"host {host}", f"is not in {PROJECT_FILE}{suggestion}")
-        project = replace(project, hosts=chosen)
+        project = replace(project, hosts=(find_login(project, host),))
     hosts = Hosts(project, checkout.path)
     try:
         hosts.connect(is_quiet=is_quiet)
@@ -104,6 +100,11 @@ def logs(
     Example:  stead logs -f
     """
     options["since"] = normalize_since(options["since"])
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead svc logs NAME")
+        service = WEB_SERVER if web_server else checkout.project.service
+        host_access.show_logs(checkout, host, ReadLogs(service, json=as_json, **options))
+        return
     with connect_hosts(environment, "stead svc logs NAME", host) as hosts:
         hosts.choose_running_host()  # This raises an error if the application is not loaded.
         request = ReadLogs(
@@ -132,6 +133,9 @@ def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: 
 
     Example:  stead run python manage.py shell
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead sup run")
+        return host_access.run_command(checkout, host, command, is_plain=plain)
     with connect_hosts(environment, "stead sup run", host) as hosts:
         target = hosts.choose_running_host()
         args = ["svc", "exec", *(["--plain"] if plain else []), hosts.project.service, *command]

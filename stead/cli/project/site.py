@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
+from stead.cli.project.site_rules import change_rule, require_domains, require_password_setting
+from stead.files import project_directory
 from stead.hosts import site_commands
 from stead.project.health import inside
 from stead.project.hosts import Hosts
 from stead.project.steps import web
-from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
@@ -34,8 +36,13 @@ def maintenance(state: str, message: str | None, environment: str, *, as_json: b
 
     Example:  stead maintenance on --message "Back at 10:00 UTC."
     """
+    text = site_commands.choose_message(state, message)
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment)
+        change_rule(checkout, "maintenance", MAINTENANCE_KEY, text)
+        site_commands.show_maintenance(checkout.project.service, state, as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
-        text = site_commands.choose_message(state, message)
         lock_and_change_rule(hosts, "maintenance", MAINTENANCE_KEY, text)
         site_commands.show_maintenance(hosts.project.service, state, as_json=as_json)
 
@@ -55,27 +62,22 @@ def password(environment: str, *, as_json: bool) -> None:
 
     Example:  stead password --env staging
     """
+    new_password = site_commands.generate_password()
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment)
+        require_password_setting(checkout.project)
+        change_rule(checkout, "password", PASSWORD_KEY, hash_password(new_password))
+        site_commands.show_password(new_password, as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
-        project = hosts.project
-        if not project.requires_password:
-            raise ConflictError(
-                project.service,
-                "is not protected by a password",
-                next=f"set password = true in {PROJECT_FILE}, and run this command again",
-            )
-        new_password = site_commands.generate_password()
+        require_password_setting(hosts.project)
         lock_and_change_rule(hosts, "password", PASSWORD_KEY, hash_password(new_password))
         site_commands.show_password(new_password, as_json=as_json)
 
 
 def lock_and_change_rule(hosts: Hosts, command_name: str, key: str, value: str) -> None:
     project = hosts.project
-    if not project.domains:
-        raise ConflictError(
-            project.service,
-            "has no domains, so its requests do not pass through the reverse proxy",
-            next=f"{project.format_command('up')} --domain DOMAIN",
-        )
+    require_domains(project, project.domains)
     hosts.lock(command_name)
     if value and (outdated := inside.list_outdated_proxies(hosts)):
         raise ConflictError(

@@ -23,6 +23,7 @@ from supervisor.health.core.requirements import Need
 from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
 from supervisor.model.backups.data_loss import FILES, DataLoss
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP
+from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.site_access import get_rules
 
@@ -64,7 +65,8 @@ def build_overview(findings: Findings) -> dict[str, object]:
         overview["backup"] = describe_backups(status.data, now_s)
     if losses := list_losses(findings):
         overview["data_at_risk"] = [loss.summary for loss in losses]
-    has_webhook = URL_SECRET_NAME in state.get_group(SECRETS_GROUP).secrets
+    names = state.get_group(SECRETS_GROUP).secrets
+    has_webhook = any(split_name(name)[0] == URL_SECRET_NAME for name in names)
     overview["notifications"] = (
         "sent to a webhook"
         if has_webhook

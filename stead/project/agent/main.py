@@ -85,6 +85,7 @@ def iter_operations() -> Iterator[Operations]:
     yield cutover.OPERATIONS
     yield depot.OPERATIONS
     yield fleet_hosts.OPERATIONS
+    yield webhook_trial.OPERATIONS
 
 
 @cache

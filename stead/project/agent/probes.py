@@ -8,11 +8,7 @@ from stead.project.agent_protocol.operations import (
     CheckWebhook,
     ProbeCertificate,
     ProbeSite,
-    TryWebhook,
 )
-from supervisor.base import clock
-from supervisor.client.local_supervisor import send
-from supervisor.model.messages.ring import GetRingStatus
 from supervisor.model.reverse_proxy import SiteResponse
 from supervisor.service.site_probe import read_served_fingerprint, request_page
 
@@ -27,24 +23,6 @@ def probe_site(request: ProbeSite) -> SiteResponse:
     return request_page(request.domain, request.timeout_s, is_secure=request.secure)
 
 
-def try_webhook(request: TryWebhook) -> None:
-    """Send a test event to a webhook, and raise UnavailableError if it is not accepted."""
-    import asyncio  # These imports are slow.
-
-    from supervisor.features.notifications.core.events import Event, EventKind
-    from supervisor.features.notifications.webhook import Webhook
-
-    event = Event(
-        kind=EventKind.TEST,
-        subject=request.service,
-        at=clock.wall(),
-        detail={"group": f"{request.service}.default", "by": request.by},
-    )
-    ring = send(GetRingStatus()).ring or ""
-    webhook = Webhook(request.address, request.secret, ring=ring)
-    asyncio.run(webhook(event))
-
-
 def check_webhook(request: CheckWebhook) -> None:
     """Raise FormatError for an unknown format. Only a client with Stead 0.5.0 asks this."""
     from supervisor.features.notifications.core.chat import detect_format
@@ -52,4 +30,4 @@ def check_webhook(request: CheckWebhook) -> None:
     detect_format(request.address)
 
 
-OPERATIONS = (probe_site, get_served_fingerprint, try_webhook, check_webhook)
+OPERATIONS = (probe_site, get_served_fingerprint, check_webhook)

@@ -187,13 +187,6 @@ class ProbeCertificate(Operation[str], tag="served_fingerprint"):
     domain: str
 
 
-class TryWebhook(Operation[None], tag="try_webhook"):
-    address: str
-    secret: str
-    service: str
-    by: str
-
-
 class CheckWebhook(Operation[None], tag="check_webhook"):
     address: str
 

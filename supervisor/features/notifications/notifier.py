@@ -45,8 +45,8 @@ from supervisor.features.notifications.core.events import (
     Event,
     RingState,
     RolloutSnapshot,
+    adapt_advice,
     add_page_link,
-    add_selector,
     detect_events,
 )
 from supervisor.features.notifications.core.incident_rules import IncidentRules
@@ -55,7 +55,7 @@ from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
-from supervisor.fleet.core.owner_lookup import read_selector
+from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.health.symptoms.core.incidents import Incident, update_incidents
 from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
@@ -162,7 +162,10 @@ class Notifier(HostPart):
         ]
         if any("group" in event.detail for event in new_events):
             new_events = await self._add_project_details(new_events)
-        new_events = [add_selector(item, read_selector(self._host.records)) for item in new_events]
+        new_events = [
+            adapt_advice(event, choose_adviser(self._host.records, event.detail.get("group", "")))
+            for event in new_events
+        ]
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 
     async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:

@@ -25,14 +25,12 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, quote, urlencode
 
 from aiohttp import web
 from msgspec import Struct
 
-from steadlib.advice import add_environment
 from steadlib.errors import (
     DeniedError,
     LimitError,
@@ -78,7 +76,7 @@ from supervisor.features.web_ui.hosts import (
     summarize_hosts,
 )
 from supervisor.features.web_ui.session import set_cookie
-from supervisor.fleet.core.owner_lookup import read_selector
+from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
 from supervisor.health.summaries import hosts_overview
@@ -183,11 +181,12 @@ async def _route(context: PageContext) -> web.StreamResponse:
             return await configuration.handle_request(context, name)
         case "GET", path if (page := _find_page(path)) is not None:
             template, values = await page(context)
+            group = path[1] if len(path) > 1 and path[0] in ("groups", "projects") else ""
             common = {
                 "operator": context.operator,
                 "here": context.request.path_qs,  # The URL to return to after an action.
                 "may": context.may_run,
-                "advise": partial(add_environment, selector=read_selector(context.host.records)),
+                "advise": choose_adviser(context.host.records, group),
                 "this_host": context.host.sys.member_id,
                 "elsewhere": _list_fallback_urls(context),
                 "done": await _fetch_outcome(context),

@@ -10,9 +10,11 @@ can declare the same name. That service is then *contested*, and no host acts on
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
+from steadlib.advice import adapt_for_project, add_environment
 from steadlib.errors import InputError
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Document, build_empty_document, read_document
@@ -68,3 +70,18 @@ def read_selector(records: Records) -> str:
         return read_document(records, FLEET_FILE).content.declaration.selector
     except InputError:
         return ""
+
+
+def choose_adviser(records: Records, group: str = "") -> Callable[[str], str]:
+    """Return the function that adapts advice about a group to the commands of its owner.
+
+    What no owner declares, such as a host, concerns the only owner, or else the fleet file.
+    """
+    documents = list(iter_documents(records))
+    owner = choose_document(documents, group.partition(".")[0]).owner
+    if len(documents) == 1:
+        owner = documents[0].owner
+    if owner == FLEET_FILE:
+        return partial(add_environment, selector=read_selector(records))
+    application, environment = owner.replace(".", "-"), owner.partition(".")[2]
+    return partial(adapt_for_project, service=application, environment=environment)

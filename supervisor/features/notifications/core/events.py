@@ -8,7 +8,7 @@ The start and the resolution of an incident are also events. See incidents.py an
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from hashlib import blake2b
@@ -17,8 +17,6 @@ from urllib.parse import quote
 
 from msgspec import Struct, field
 from msgspec.structs import replace
-
-from steadlib.advice import add_environment
 
 DAY_S: Final = 86_400.0
 WARN_S: Final = (14 * DAY_S, 2 * DAY_S)
@@ -200,11 +198,11 @@ def add_page_link(event: Event, base_url: str) -> Event:
     return replace(event, detail=detail)
 
 
-def add_selector(event: Event, selector: str) -> Event:
-    """Return the event with advice for a fleet's environment. A project's advice has its own."""
+def adapt_advice(event: Event, adapt: Callable[[str], str]) -> Event:
+    """Return the event with advice for its owner, unless that names its project already."""
     if "next" not in event.detail or "project" in event.detail:
         return event
-    advice = add_environment(event.detail["next"], selector)
+    advice = adapt(event.detail["next"])
     return replace(event, detail={**event.detail, "next": advice})
 
 

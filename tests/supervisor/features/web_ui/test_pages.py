@@ -11,6 +11,7 @@ from hart.ident import Ident
 from supervisor.base.control.messages import OperatorRole
 from supervisor.features.web_base.rendering import TEXT_MAX, escape_log, sanitize_text
 from supervisor.features.web_ui import pages
+from supervisor.fleet.core import owner_lookup
 from supervisor.gossip.messages import MemberHealth
 from supervisor.model.lifecycle.release_choice import ReleaseChoice
 from supervisor.service.workers.process import ExtraProcess
@@ -68,7 +69,7 @@ async def test_page_of_a_dead_host_suggests_next_steps(
 async def test_a_suggested_command_names_the_environment_of_the_fleet(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pages, "read_selector", lambda _: "staging")
+    monkeypatch.setattr(owner_lookup, "read_selector", lambda _: "staging")
     async with serve_gateway(tmp_path) as (host, gateway):
         lost = host.ring.add_member(2, "h2", health=MemberHealth.DEAD)
         text = await fetch_page(gateway, create_operator_token(host), f"/hosts/{lost.id.hex()}")

@@ -9,11 +9,10 @@ import os
 from collections.abc import Generator, Sequence
 from contextlib import closing
 
-from stead.environments import PRODUCTION, with_caller
+from stead.environments import PRODUCTION
 from stead.files import project_directory
+from stead.hosts.attached_commands import run_attached
 from stead.hosts.login import Login
-from stead.hosts.options import show_equivalent_command
-from stead.hosts.preflight import PROGRAM
 from stead.hosts.ssh import Ssh
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
@@ -28,8 +27,7 @@ def run_on_project_host(args: Sequence[str], host_name: str, environment: str) -
     with closing(connect_in_turn(named_logins or logins)) as connections:
         for ssh in connections:
             if named_logins or not host_name or has_hostname(ssh, host_name):
-                show_equivalent_command(args, ssh.login.label)
-                return ssh.run_attached(with_caller([PROGRAM, *args], environment))
+                return run_attached(ssh, args, environment)
     raise NotFoundError(
         f"host {host_name}",
         f"is not a reachable host of {environment} in {PROJECT_FILE}",
