@@ -33,6 +33,7 @@ lazy from stead.agent import (
     received_images,
     request_forwarding,
     supervisor_setup,
+    webhook_trial,
 )
 lazy from stead.project.agent import (
     addresses,
