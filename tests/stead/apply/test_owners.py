@@ -3,7 +3,11 @@
 import pytest
 
 from stead.apply import file_validation
+from stead.cli.project.status_checks import ProjectHosts, list_checks
+from stead.files.project_file import Project
+from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.messages import CheckFleetStatus
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY
 from tests.support.sim.fleet import fleet_files
@@ -223,3 +227,37 @@ def test_a_project_adds_no_rule_that_an_unfinished_change_of_the_proxy_could_und
 
     assert "the fleet file" in refuse(fleet, "shop", build_file("shop", keys="password = true"))
     apply(fleet, "shop", build_file("shop", NEWER))
+
+
+def test_advice_on_the_hosts_names_the_commands_of_a_services_owner(fleet):
+    def advise(group):
+        return choose_adviser(fleet.hosts[0].internals.records, group)("stead fleet status")
+
+    apply(fleet, "shop.staging", build_file("shop-staging"))
+    assert advise("shop-staging.default") == advise("") == "stead status --env staging"
+
+    apply(fleet, FLEET_FILE, build_file("api"))
+    assert advise("shop-staging.default") == "stead status --env staging"
+    assert advise("api.default").endswith("stead fleet status")
+    assert advise("") == advise("api.default")
+
+
+def test_the_status_of_a_project_follows_the_verdict(fleet):
+    project = Project(name="shop", domains=("shop.example.org",))
+    hosts = ProjectHosts(logins={"h1": "root@h1", "h2": "root@h2"})
+
+    def list_failures():
+        reply = fleet.hosts[0].send_command(CheckFleetStatus.command_name(), owner="shop")
+        checks = list_checks(CheckFleetStatus.read_reply(reply), project, hosts)
+        return [(check.kind, check.command) for check in checks if check.result == "failed"]
+
+    apply(fleet, "shop", build_file("shop"))
+    assert list_failures() == []
+    apply(fleet, "shop", build_file("shop", BAD), "--wait", "0")
+    fleet.wait(300)
+    assert read_versions(fleet, "shop") == {GOOD}
+    assert list_failures() == []
+
+    fleet.hosts[1].power_off()
+    fleet.wait(120)
+    assert list_failures() == [("host", "stead host remove root@h2")]
