@@ -143,6 +143,8 @@ class FleetStatus(Struct, kw_only=True):
     requirements: list[RequirementRow] = []
     problems: list[Problem] = []  # The drift and the open incidents, reduced to their causes.
     entrances: Entrances = Entrances()  # What the command still has to visit from outside.
+    # By group, the latest updates that have had too few requests to be judged.
+    unverified_updates: dict[str, str] = {}
 
 
 class GetFleetStatus(OwnerRequest[FleetStatus], tag="fleet status"):

@@ -60,6 +60,11 @@ async def build_status(
         requirements=verdict.list_rows(),
         problems=verdict.list_problems(),
         entrances=list_entrances(view, verdict) if is_checked else Entrances(),
+        unverified_updates={
+            group: traffic.describe()
+            for group, traffic in evidence.traffic.items()
+            if traffic.is_unverified
+        },
     )
 
 

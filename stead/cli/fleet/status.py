@@ -37,7 +37,7 @@ COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drif
 NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
 FULL_TABLE_WIDTH = 100  # With all columns, a typical release and leader need this many characters.
 PROBLEMS_SHOWN = 4  # With their symptoms and remedies, these fill most of a screen.
-UNLISTED_KEYS = ("problems", "entrances")
+UNLISTED_KEYS = ("problems", "entrances", "unverified_updates")
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
 
 

@@ -27,6 +27,12 @@ from supervisor.fleet.messages import FleetStatus
 from supervisor.health.core.observations import ProblemKind
 from supervisor.health.core.problem_summaries import CHANGING
 from supervisor.health.core.requirements import Need
+from supervisor.health.symptoms.core.crash_and_error_rules import (
+    CRASHES_TOPIC,
+    PORT_TOPIC,
+    RELEASE_TOPIC,
+    RESPONSES_TOPIC,
+)
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.project_checks import Check, CheckKind
@@ -40,6 +46,11 @@ KINDS_BY_PROBLEM: Final[Mapping[str, CheckKind]] = {
     ProblemKind.JOB_FAILED: CheckKind.JOB,
     ProblemKind.NO_CERTIFICATE: CheckKind.CERTIFICATE,
     ProblemKind.DEGRADED: CheckKind.SERVICE,
+}
+KINDS_BY_INCIDENT: Final[Mapping[str, CheckKind]] = {
+    RELEASE_TOPIC: CheckKind.RELEASE,
+    RESPONSES_TOPIC: CheckKind.RESPONSES,
+    PORT_TOPIC: CheckKind.PORT,
 }
 # Any other requirement has the kind of its service.
 KINDS_BY_NEED: Final[Mapping[str, CheckKind]] = {
@@ -97,6 +108,7 @@ def list_checks(status: FleetStatus, project: Project, hosts: ProjectHosts) -> l
         for login, reason in hosts.unreachable.items()
         if login not in lost
     ]
+    checks += _check_update(status, project)
     checks += _check_copies(status.data, project)
     checks += [
         _translate_requirement(row, project, hosts)
@@ -123,6 +135,7 @@ def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) 
         saw=_name_services(adapt(problem.text), project),
         advice=(parts["advice"] or "") if parts else remedy,
         command=parts["command"] if parts else "",
+        since=problem.since,
         symptoms=tuple(
             Check(kind=CheckKind.UNCLASSIFIED, result=result, saw=_name_services(text, project))
             for text in map(adapt, problem.symptoms)
@@ -180,7 +193,10 @@ def _classify_problem(problem: Problem, project: Project) -> CheckKind:
     is_about_ports = problem.need == Need.VISIT and bool(problem.hosts)
     if is_about_ports:  # The host itself has judged the page.
         return CheckKind.PORT
-    return KINDS_BY_PROBLEM.get(problem.kind) or _classify(problem.need, problem.group, project)
+    if problem.incident_topic == CRASHES_TOPIC:
+        return _classify(Need.SERVICE, problem.group, project)
+    kind = KINDS_BY_INCIDENT.get(problem.incident_topic) or KINDS_BY_PROBLEM.get(problem.kind)
+    return kind or _classify(problem.need, problem.group, project)
 
 
 def _classify(need: str, group: str, project: Project) -> CheckKind:
@@ -203,6 +219,22 @@ def _translate_requirement(row: RequirementRow, project: Project, hosts: Project
         host=_find_login(row.hosts, hosts),
         saw=_name_services(": ".join(filter(None, (place, row.evidence))), project),
     )
+
+
+def _check_update(status: FleetStatus, project: Project) -> list[Check]:
+    """Report an update that has had too few requests, unless a problem says so already."""
+    text = status.unverified_updates.get(project.group)
+    if not text or any(text in problem.text for problem in status.problems):
+        return []
+    check = Check(
+        kind=CheckKind.RELEASE,
+        result=Level.UNVERIFIED,
+        subject=project.service,
+        saw=f"{project.service}: {text}",
+        advice="use the site, and check",
+        command=project.format_command("logs"),
+    )
+    return [check]
 
 
 def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:

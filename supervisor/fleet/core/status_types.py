@@ -125,6 +125,8 @@ class Problem(Struct, frozen=True, kw_only=True):
     next_step: str
     need: str = ""  # The kind of requirement that the cause itself contradicts, if any.
     topic: str = ""  # That requirement's domain, process or bound group.
+    incident_topic: str = ""
+    since: float = 0.0  # The Unix time at which its incident began, or 0.
 
 
 class RequirementState(StrEnum):

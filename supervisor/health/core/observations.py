@@ -59,6 +59,8 @@ class Observation(Struct, frozen=True, kw_only=True):
         need: The kind of requirement that it contradicts, or None if the file does not forbid it.
         is_outage: Whether no member of the group can serve its clients because of it.
         incident_key: The key of the incident that reports it, if there is one.
+        incident_topic: The topic of that incident, such as `release`.
+        since: The Unix time at which that incident began, or 0.
         at: The Unix time of the evidence, or 0 if that is the ring's present state.
     """
 
@@ -71,6 +73,8 @@ class Observation(Struct, frozen=True, kw_only=True):
     next_step: str = ""
     is_outage: bool = False
     incident_key: str = ""
+    incident_topic: str = ""
+    since: float = 0.0
     at: float = 0.0
 
     @property

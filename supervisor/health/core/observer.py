@@ -350,6 +350,8 @@ class Observer:
             reason=symptom.failure.reason,
             next_step=symptom.next_step,
             incident_key=symptom.key,
+            incident_topic=symptom.topic,
+            since=symptom.failure.since,
         )
         match symptom.kind:
             case IncidentKind.DISK_FULL:

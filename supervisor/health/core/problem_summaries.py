@@ -187,4 +187,6 @@ def _build_problem(similar: Sequence[Observation], effects: Sequence[Observation
         next_step=cause.first.next_step,
         need=cause.first.need or "",
         topic=cause.first.topic,
+        incident_topic=cause.first.incident_topic,
+        since=cause.first.since,
     )

@@ -23,7 +23,7 @@ def build_problem(kind, level="failed", group=APP, **fields):
     return Problem(kind=kind, level=level, group=group, **(defaults | fields))
 
 
-def translate(*problems, hosts=HOSTS, data=()):
+def translate(*problems, hosts=HOSTS, data=(), **fields):
     status = FleetStatus(
         groups=[],
         undeclared=[],
@@ -31,6 +31,7 @@ def translate(*problems, hosts=HOSTS, data=()):
         problems=list(problems),
         requirements=[MET],
         data=list(data),
+        **fields,
     )
     checks = list_checks(status, PROJECT, hosts)
     return StatusReport(checks=checks, overview={}, rows=[], losses=[])
@@ -49,6 +50,8 @@ def translate(*problems, hosts=HOSTS, data=()):
         (build_problem("tunnel broken", need="tunnel"), "tunnel", "needs attention"),
         (build_problem("backup problem", need="backup"), "backup", "needs attention"),
         (build_problem("no certificate", need="site"), "certificate", "needs attention"),
+        (build_problem("incident", incident_topic="release"), "release", "needs attention"),
+        (build_problem("degraded", incident_topic="crashes"), "application", "needs attention"),
         (build_problem("a later kind", group=""), "other", "needs attention"),
         (build_problem("job failed", "at risk"), "job", "at risk"),
         (build_problem("changing", "changing", need="settings"), "release", "unverified"),
@@ -105,3 +108,8 @@ def test_a_host_that_only_this_machine_cannot_reach_fails():
 def test_data_is_at_risk_without_a_backup_elsewhere(place, verdict):
     data = DataStatus(service="shop-staging", has_data=True, place=place, saved=1.0)
     assert build_json(translate(data=[data]))["verdict"] == verdict
+
+
+def test_an_update_with_too_few_requests_is_unverified():
+    report = translate(unverified_updates={APP: "only 3 requests"})
+    assert (report.checks[0].kind, build_json(report)["verdict"]) == ("release", "unverified")
