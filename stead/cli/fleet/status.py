@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import click
 
-from stead.apply.external_status_checks import add_stack_check, add_visits
+from stead.apply.external_status_checks import check_status
+from stead.apply.ring import Ring
 from steadlib.cli import declare
 from steadlib.cli.console import (
     get_output_width,
@@ -21,10 +22,9 @@ from steadlib.errors import EXIT_DIFFERS, NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.client.sending import choose_client, send, send_through
+from supervisor.client.sending import choose_client, send
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.messages import (
-    CheckFleetStatus,
     FleetRevision,
     FleetStatus,
     GetFleet,
@@ -37,7 +37,7 @@ COLUMNS = ("group", "declared", "running", "healthy", "release", "leader", "drif
 NARROW_COLUMNS = ("group", "healthy", "release", "leader", "drift")
 FULL_TABLE_WIDTH = 100  # With all columns, a typical release and leader need this many characters.
 PROBLEMS_SHOWN = 4  # With their symptoms and remedies, these fill most of a screen.
-UNLISTED_KEYS = ("problems", "entrances")
+UNLISTED_KEYS = ("problems", "entrances", "unverified_updates")
 HISTORY_COLUMNS = ("revision", "at", "by", "commit", "summary")
 
 
@@ -100,9 +100,7 @@ def status(root: str | None, *, check: bool, history: bool, as_json: bool) -> in
     Example:  stead fleet status --check
     """
     if check and not history:
-        client = choose_client(root)
-        reply = add_visits(send_through(client, CheckFleetStatus()), has_logins=client.has_logins)
-        reply = add_stack_check(reply, client)
+        reply = check_status(Ring(choose_client(root)))
     else:
         reply = send(root, GetFleetStatus())
     require_history(reply.history)

@@ -21,6 +21,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
@@ -59,6 +60,7 @@ def deploy(
     project, path = checkout.project, str(checkout.path / PROJECT_FILE)
     undo_policy = UndoPolicy.ALLOW if force else UndoPolicy.REFUSE
     options = replace(options, clone=find_clone(path, undo_policy))
+    advise_for_project(project)
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,
