@@ -14,9 +14,11 @@ from msgspec.structs import replace
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.apply.ring import Ring
+from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, get_server_role, translate
+from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
 from stead.plan.isolation_defaults import choose_protection
 from stead.plan.ring_state import RingState
@@ -38,19 +40,22 @@ class OpenProject(NamedTuple):
 
 
 @contextmanager
-def open_ring(checkout: ProjectDirectory) -> Iterator[tuple[Connections, Ring, RingState]]:
+def open_ring(
+    checkout: ProjectDirectory, *, is_quiet: bool = False
+) -> Iterator[tuple[Connections, Ring, RingState]]:
     """Connect to the first host that responds, even if the project is not deployed yet."""
+    advise_for_project(checkout.project)
     with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
-        connections.choose_contact(connections.entries)
+        connections.choose_contact(connections.entries, is_quiet=is_quiet)
         ring = Ring(SshClient(connections), connections.fleet.owner)
         yield connections, ring, ring.fetch_state()
 
 
 @contextmanager
-def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
+def open_project(checkout: ProjectDirectory, *, is_quiet: bool = False) -> Iterator[OpenProject]:
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
-    with open_ring(checkout) as (connections, ring, state):
+    with open_ring(checkout, is_quiet=is_quiet) as (connections, ring, state):
         declared = state.fleet.declaration.services.get(project.service)
         if declared is None:
             raise NotFoundError(
@@ -63,11 +68,15 @@ def open_project(checkout: ProjectDirectory) -> Iterator[OpenProject]:
 
 def find_ring_name(connections: Connections) -> str:
     """Return the name of the ring that the hosts are in, or else that of a new one."""
-    first = connections.entries[0]
-    with suppress(SteadError):
-        connections.open_member(first)
+
+    def try_to_open(entry: str) -> None:
+        with suppress(SteadError):  # The setup installs, repairs or refuses that host.
+            connections.open_member(entry)
+
+    connections.try_each(connections.log_in)
+    map_concurrently(connections.usable, try_to_open)
+    if connections.ring_name:
         return connections.ring_name
-    connections.close_agent(first)  # It must not outlive an upgrade.
     key_names = set[str]()
     connections.try_each(lambda entry: key_names.update(connections.survey(entry).ring_keys))
     return min((name.rpartition("-")[0] for name in key_names), default=NEW_RING)

@@ -22,6 +22,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.hints import advise_for_project
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -35,6 +36,7 @@ from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConfigError, ConflictError
 from steadlib.limits import FLEET_WAIT_S
+from supervisor.fleet.messages import FleetState, GetFleet
 
 
 def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
@@ -60,6 +62,7 @@ def deploy(
     project, path = checkout.project, str(checkout.path / PROJECT_FILE)
     undo_policy = UndoPolicy.ALLOW if force else UndoPolicy.REFUSE
     options = replace(options, clone=find_clone(path, undo_policy))
+    advise_for_project(project)
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,
@@ -78,18 +81,22 @@ def deploy(
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
-        _apply_with_required_values(checkout, target, fleet, options)
+        _apply_with_required_values(checkout, target, fleet, options, state)
         checkout.save()
         require_upgraded_hosts(setup, options)
-        return _build_result(checkout, fleet, target.ring.fetch_state())
+        return _build_result(checkout, fleet, target.ring.send(GetFleet()))
 
 
 def _apply_with_required_values(
-    checkout: ProjectDirectory, target: Target, fleet: FleetFile, options: ApplyOptions
+    checkout: ProjectDirectory,
+    target: Target,
+    fleet: FleetFile,
+    options: ApplyOptions,
+    state: RingState,
 ) -> None:
     """Apply the file, and again after asking for the variables that the release requires."""
     try:
-        apply_to_target(target, fleet, options)
+        apply_to_target(target, fleet, options, state)
     except ConfigError as error:
         if not (keys := cast("list[str]", error.data.get("missing_keys"))):
             raise
@@ -121,11 +128,11 @@ def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> No
         job.open_builder(builds.accepted, (), sandbox=builds.sandbox).prepare_plan()
 
 
-def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: RingState) -> Result:
-    project, source = checkout.project, state.fleet.history[-1].checkout
+def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: FleetState) -> Result:
+    project, source = checkout.project, state.history[-1].checkout
     return Result(
         service=project.service,
-        release=str(state.fleet.declaration.services[project.service].parse().ident),
+        release=str(state.declaration.services[project.service].parse().ident),
         commit=source.commit if source is not None else None,
         has_uncommitted_changes=source is not None and source.dirty,
         hosts=list(map(str, project.hosts)),

@@ -10,16 +10,16 @@ from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.apply.options import ApplyOptions
+from stead.apply.packages.releases import BuildOptions
 from stead.apply.target import Target
 from stead.cli.project import connecting, variable_input
+from stead.cli.project.deploying import build_options
 from stead.cli.project.variable_store import Changes, VariableStore
 from stead.files import variables
 from stead.files.project_directory import ProjectDirectory, find_project
 from stead.files.project_translation import Circumstances, translate
 from stead.hosts.plan_files import read_plan_outline
 from stead.hosts.plan_questions import record_answers
-from stead.hosts.ssh import is_interactive
 from stead.plan.configuration import read_config
 from stead.targets.ssh.apply import open_target
 from stead.targets.ssh.connections import Connections
@@ -111,14 +111,7 @@ def open_store(checkout: ProjectDirectory, arguments: SetArguments) -> Iterator[
 
 @contextmanager
 def set_up_hosts(checkout: ProjectDirectory, *, assume_yes: bool) -> Iterator[VariableStore]:
-    options = ApplyOptions(
-        root=None,
-        dry_run=False,
-        yes=assume_yes,
-        can_prompt=is_interactive(),
-        as_json=False,
-        wait_s=FLEET_WAIT_S,
-    )
+    options = build_options(BuildOptions(), yes=assume_yes)
     with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
         with redirect_stdout(sys.stderr):
             ring_name = connecting.find_ring_name(connections)

@@ -285,7 +285,8 @@ def test_required_values_can_be_set_before_the_first_deployment(shop, monkeypatc
 def test_a_deployment_asks_for_a_required_secret(shop, monkeypatch, can_prompt):
     def apply(target, fleet, options):
         options = replace(options, can_prompt=can_prompt)
-        deploying._apply_with_required_values(find_project("production"), target, fleet, options)
+        checkout, state = find_project("production"), target.ring.fetch_state()
+        deploying._apply_with_required_values(checkout, target, fleet, options, state)
         return 0
 
     shop.up()

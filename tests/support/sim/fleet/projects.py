@@ -61,7 +61,7 @@ class Shop:
 
 
 @contextmanager
-def _open_ring(_):
+def _open_ring(checkout, **_):
     ring = Ring.choose(None, "shop")
     yield SimpleNamespace(), ring, ring.fetch_state()
 
