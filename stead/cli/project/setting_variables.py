@@ -114,6 +114,7 @@ def set_up_hosts(checkout: ProjectDirectory, *, assume_yes: bool) -> Iterator[Va
     options = build_options(BuildOptions(), yes=assume_yes)
     with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
         with redirect_stdout(sys.stderr):
+            connections.command_title = f"`stead set` of {checkout.project.service}"
             ring_name = connecting.find_ring_name(connections)
             connections.fleet = replace(connections.fleet, name=ring_name)
             setup = Setup(connections, assume_yes=assume_yes)

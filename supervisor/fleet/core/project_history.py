@@ -218,5 +218,7 @@ def _find_state_before_last_change(owner: str, history: Sequence[Entry]) -> Entr
 
 def build_refusal(owner: str, target: Entry, cause: str) -> ConflictError:
     source = f"commit {target.checkout.commit[:7]}" if target.checkout else "its source"
-    advice = f"to deploy it anyway, check out {source} and run {format_command(owner, 'up')}"
+    advice = (
+        f"to deploy it anyway, check out {source} and run {format_command(owner, 'up --force')}"
+    )
     return ConflictError(f"release {target.number}", cause, next=advice)
