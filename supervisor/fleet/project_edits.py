@@ -1,7 +1,7 @@
-"""Handle the requests that change a project's variables or roll it back, without its file.
+"""Handle the requests that change a project's variables, roll it back or stop it, without its file.
 
 Such an *edit* starts from the project's declaration, and is published like a file. It changes only
-the release and the configuration of the application.
+the release and the configuration of the application, or the desired states.
 
 If the last change has failed, the declaration has what the hosts have undone. The edit then
 declares what they run instead, so that it does not try the failed release or value again.
@@ -50,12 +50,14 @@ from supervisor.fleet.project_messages import (
     ProjectHistory,
     RollBackProject,
     SetVariables,
+    StopProject,
 )
 from supervisor.fleet.publisher import Publisher, publish_checked
 from supervisor.fleet.ring_inspection import list_file_keys
 from supervisor.model.groups.config import hash_text, parse_document
 from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.secrets.sealed import list_secret_names
+from supervisor.model.spec.spec import DesiredState
 
 
 @handler()
@@ -115,6 +117,41 @@ async def roll_back(host: Host, request: RollBackProject, say: ProgressCallback)
     return replace(await edit.publish(config, Command.ROLLBACK, say), commit=target.commit)
 
 
+@handler()
+async def stop_project(host: Host, request: StopProject, say: ProgressCallback) -> EditResult:
+    await admission.await_ring(host, say)
+    view = read_project(host, request.owner)
+    declaration = declare_running(view)
+    specs = {name: service.parse() for name, service in declaration.services.items()}
+    services = {
+        name: replace(
+            service, spec=dataclasses.replace(specs[name], desired=DesiredState.DOWN).render()
+        )
+        for name, service in declaration.services.items()
+    }
+    publication = build_publication(view, request, replace(declaration, services=services), "down")
+    revision = await publish_checked(host, publication, say, command=Command.SET)
+    release = str(specs[name_application(view.owner)].ident)
+    return EditResult(revision=revision, release=release, changed=[])
+
+
+def build_publication(
+    view: FleetView, request: ProjectEdit, declaration: Declaration, summary: str
+) -> PublishFleet:
+    """Return the request for a declaration whose groups keep their configurations."""
+    # The last checkout stays in the history, so that an outdated clone is still noticed.
+    checkouts = (entry.checkout for entry in reversed(view.document.history))
+    return PublishFleet(
+        by=request.by if request.is_remote else request.author or request.by,
+        declaration=declaration,
+        expected_revision=request.expected_revision,
+        summary=summary,
+        checkout=next(filter(None, checkouts), None),
+        groups={},
+        retry=True,
+    )
+
+
 def read_project(host: Host, owner: str) -> FleetView:
     view = read_view(host, owner)
     if owner == FLEET_FILE or name_application(owner) not in view.declaration.services:
@@ -135,6 +172,7 @@ class Edit:
             cause = "was changed by another command in the meantime; nothing was changed"
             advice = format_command(view.owner, "releases")
             raise ConflictError(name_application(view.owner), cause, next=advice)
+        refuse_unfinished_removals(view)
         self._view, self._request = view, request
         self.declaration = declare_running(view)
         self.spec = self.declaration.services[name_application(view.owner)].parse()
@@ -184,16 +222,10 @@ class Edit:
         view, request = self._view, self._request
         verdict = await self._prepare_check(dumps(config)).run()
         changed = project_variables.list_changed_keys(self.config, read_table(verdict.config))
-        # The last checkout stays in the history, so that an outdated clone is still noticed.
-        checkouts = (entry.checkout for entry in reversed(view.document.history))
-        publication = PublishFleet(
-            by=request.by if request.is_remote else request.author or request.by,
-            declaration=self.declaration,
-            expected_revision=request.expected_revision,
-            summary=f"{command} {summarize_names(changed) if changed else self.spec.name}",
-            checkout=next(filter(None, checkouts), None),
+        summary = f"{command} {summarize_names(changed) if changed else self.spec.name}"
+        publication = replace(
+            build_publication(view, request, self.declaration, summary),
             groups={str(self.group): self._stage(verdict.config, verdict.release)},
-            retry=True,
         )
         revision = await publish_checked(view.host, publication, say, command=command)
         return EditResult(revision=revision, release=str(self.spec.ident), changed=changed)
@@ -211,14 +243,18 @@ class Edit:
         )
 
 
-def declare_running(view: FleetView) -> Declaration:
-    """Return the declaration with the specs and keys to which a failed change has returned."""
-    declaration, advice = view.declaration, format_command(view.owner, "up")
+def refuse_unfinished_removals(view: FleetView) -> None:
+    """Refuse an edit that would inherit a removal, although the running release needs that."""
+    advice = format_command(view.owner, "up")
     for progress in view.changes:
-        # A new change would inherit these removals, although the running release needs them.
         if progress.has_failed and (retained := sorted(progress.change.retained_services)):
             cause = f"its failed deployment has yet to remove or move {summarize_names(retained)}"
             raise ConflictError(describe_owner(view.owner), cause, next=f"first complete {advice}")
+
+
+def declare_running(view: FleetView) -> Declaration:
+    """Return the declaration with the specs and keys to which a failed change has returned."""
+    declaration, advice = view.declaration, format_command(view.owner, "up")
     services, scopes = dict(declaration.services), dict(declaration.config_scopes)
     for name, service in declaration.services.items():
         group = service.parse().service_group

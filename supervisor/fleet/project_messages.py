@@ -49,3 +49,9 @@ class RollBackProject(ProjectEdit, tag="project rollback", kw_only=True):
 
     required_role = OperatorRole.OPERATE
     number: int | None = None
+
+
+class StopProject(ProjectEdit, tag="project stop", kw_only=True):
+    """Declare all of a project's services as stopped."""
+
+    required_role = OperatorRole.ADMINISTER

@@ -19,6 +19,7 @@ from stead.cli.project.options import env_option
 from stead.cli.project.running import find_login
 from stead.environments import with_caller
 from stead.files import project_directory
+from stead.files.project_file import Project
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
@@ -42,6 +43,7 @@ from steadlib.errors import UsageError
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
 from supervisor.model.reverse_proxy import WEB_SERVER
+lazy from stead.cli.project.stopping import stop_project
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")
 
@@ -159,6 +161,10 @@ def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
     They stay stopped after a reboot. Data and secrets are kept for the next `stead up`. This is
     equivalent to running `stead svc unload` on the hosts.
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead svc stop NAME")
+        show_stopped(checkout.project, *stop_project(checkout, wait_s, yes=yes), as_json=as_json)
+        return
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
         hosts.refuse_if_in_fleet()  # Do not ask first.
         project, hosts.job_wait_s = hosts.project, wait_s
@@ -180,8 +186,12 @@ def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
                     host.send(StopService(name=name))
             kills.add_host(host)
         hosts.require_all_connected(f"{project.service} may still be running on that host")
-        show_outcome(
-            {"stopped": stopped, "killed": kills.lines},
-            f"{project.service} is stopped; to start it again: {project.format_command('up')}",
-            as_json=as_json,
-        )
+        show_stopped(project, stopped, kills.lines, as_json=as_json)
+
+
+def show_stopped(project: Project, hosts: list[str], kills: list[str], *, as_json: bool) -> None:
+    show_outcome(
+        {"stopped": hosts, "killed": kills},
+        f"{project.service} is stopped; to start it again: {project.format_command('up')}",
+        as_json=as_json,
+    )

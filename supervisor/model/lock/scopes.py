@@ -18,7 +18,8 @@ WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
 FLEET_KEY: Final = "ring/fleet"  # The declaration of the fleet file.
 PROJECT_PREFIX: Final = "ring/project/"  # That of a project's environment follows this.
-PROJECT_EDITS: Final = ("project set", "project rollback")  # Each publishes a declaration.
+# Each of these publishes a declaration.
+PROJECT_EDITS: Final = ("project set", "project rollback", "project stop")
 CONFIG: Final = ("config", "change")
 SECRETS: Final = ("secret/*", "removed-readers/*")
 CERTIFICATES: Final = ("certificates", "certificate/*", "secret/certificate*", "removed-readers/*")

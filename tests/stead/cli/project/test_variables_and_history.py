@@ -14,7 +14,7 @@ from supervisor.fleet import project_states
 from supervisor.fleet.core.data_reports import Generation
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.locked_ring import list_documents, lock, people
-from tests.support.sim.fleet.owners import is_healthy, owned_by
+from tests.support.sim.fleet.owners import is_healthy, owned_by, read_state
 from tests.support.sim.fleet.projects import BAD, GOOD, GROUP, NEWER, shop
 from tests.support.sim.fleet.service import DEFAULTS, WRONG_PASSWORD
 
@@ -329,3 +329,20 @@ def test_a_locked_ring_takes_signed_changes(shop, people):
     shop.run("rollback", "1")
 
     assert (shop.read_running("release"), shop.read_running("password")) == (GOOD, "none")
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_stopped_project_starts_again_with_the_next_deployment(shop, has_failed):
+    shop.up()
+    if has_failed:
+        shop.up(BAD, code=FAILED)
+    history = shop.list_history()
+    revision = read_state(shop.host, "shop").revision
+
+    reply = shop.host.send_command("project stop", owner="shop", expected_revision=revision)
+    shop.host.send_command("fleet outcome", owner="shop", revision=reply["revision"], wait_s=60)
+
+    assert [host.process("shop") for host in shop.fleet.hosts] == [None] * len(shop.fleet.hosts)
+    assert shop.list_history() == history
+    shop.up()
+    assert shop.read_running("release") == GOOD

@@ -4,7 +4,6 @@ from contextlib import contextmanager
 from functools import partial
 from unittest.mock import patch
 
-from stead.cli.fleet import apply as apply_command
 from stead.files.fleet_file import parse_fleet_file
 from supervisor.fleet.messages import CheckFleetStatus, GetFleet
 from supervisor.health.core.problem_summaries import is_unmet
@@ -13,7 +12,7 @@ from supervisor.health.core.problem_summaries import is_unmet
 @contextmanager
 def owned_by(owner):
     """Let `stead apply` treat its file as the translation of a project."""
-    with patch.object(apply_command, "parse_fleet_file", partial(parse_fleet_file, owner=owner)):
+    with patch("stead.cli.fleet.apply.parse_fleet_file", partial(parse_fleet_file, owner=owner)):
         yield
 
 
