@@ -18,6 +18,8 @@ FLEET_FILE: Final = "fleet.toml"
 ENVIRONMENT_VARIABLE: Final = "STEAD_ENV"
 # On a host, this has the environment of the command that has logged in, for the advice it prints.
 CALLER_VARIABLE: Final = "STEAD_CALLER_ENV"
+# This has its application, if that command was run in a project's directory.
+CALLER_PROJECT_VARIABLE: Final = "STEAD_CALLER_PROJECT"
 # These choose a supervisor without any file, and take precedence unless an environment is named.
 TARGET_VARIABLES: Final = ("STEAD_ROOT", "STEAD_SUP_TOKEN", "STEAD_SUP_URL")
 DEPOT_VARIABLES: Final = ("STEAD_DEPOT_URL", "HAB_BLDR_URL")
@@ -31,11 +33,12 @@ def format_project_command(arguments: str, environment: str) -> str:
     return f"stead {arguments} --env {environment}"
 
 
-def with_caller(command: list[str], environment: str) -> list[str]:
+def with_caller(command: list[str], environment: str, application: str = "") -> list[str]:
     """Return a command for a host, whose advice is to lead to the caller's environment."""
-    if environment in ("", PRODUCTION):
-        return command
-    return ["env", f"{CALLER_VARIABLE}={environment}", *command]
+    settings = [f"{CALLER_PROJECT_VARIABLE}={application}"] if application else []
+    if environment not in ("", PRODUCTION):
+        settings.append(f"{CALLER_VARIABLE}={environment}")
+    return ["env", *settings, *command] if settings else command
 
 
 def find_overrides(top_level: Fields, environment: str, *, advice: str) -> Fields | None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterable
 from typing import Final
 
 # This matches the start of a suggested command, unless it has a selector or is for a host's shell.
@@ -35,7 +36,6 @@ PROJECT_PHRASES: Final = (
     (r"(stead (?:backup|restore|password|maintenance o(?:n|ff))) --service [\w-]+", r"\1"),
     (r'\bin \[config\."SERVICE\.default"\.env\]', "with stead set"),
     (r"\b(in|to|from) \[(?:fleet|hosts|service\.SERVICE)\]", r"\1 stead.toml"),
-    (r"(?<![\w@.:/-])@(?=\w)", ""),  # The entry of an SSH alias begins with this mark.
 )
 # A command that reaches a project from its directory, up to the place for `--env`.
 PROJECT_COMMAND: Final = (
@@ -59,12 +59,16 @@ def add_environment(advice: str, selector: str) -> str:
     return HINT.sub(lambda _: f"STEAD_ENV={shlex.quote(selector)} stead ", advice)
 
 
-def adapt_for_project(advice: str, service: str, environment: str) -> str:
+def adapt_for_project(
+    advice: str, service: str, environment: str, entries: Iterable[str] = ()
+) -> str:
     """Return a fleet's advice with the commands and the file of a project.
 
-    `service` is the project's application, and `environment` is "" for production. Adapting the
-    result again changes nothing.
+    `service` is the project's application, and `environment` is "" for production. `entries`
+    are its hosts, where an @ marks an SSH alias. Adapting the result again changes nothing.
     """
+    for alias in (entry[1:] for entry in entries if entry.startswith("@")):
+        advice = re.sub(rf"(?<![\w.-])@(?={re.escape(alias)}(?![\w/-]))", "", advice)
     name = re.escape(service)
     for phrase, replacement in PROJECT_PHRASES:
         advice = re.sub(phrase.replace("SERVICE", name), replacement, advice)

@@ -20,6 +20,7 @@ from stead.cli.index import VERBS, load
 from stead.cli.project_commands import parse_project_command
 from stead.cli.tree import HELP_OPTIONS, OutputClosedError, command_tree
 from stead.environments import (
+    CALLER_PROJECT_VARIABLE,
     CALLER_VARIABLE,
     DEFAULT_SUPERVISOR_DIR,
     ENVIRONMENT_VARIABLE,
@@ -103,8 +104,10 @@ def run(args: list[str]) -> int:
     hint_rewriters.messages = hint_rewriters.data = str
     hint_rewriters.is_local = is_local_hint
     args = move_host_to_front(args)
-    if environment := os.environ.get(CALLER_VARIABLE):
-        advise_for_caller(args, environment)
+    environment = os.environ.get(CALLER_VARIABLE, "")
+    application = os.environ.get(CALLER_PROJECT_VARIABLE, "")
+    if environment or application:
+        advise_for_caller(args, environment, application)
     if may_select_fleet(args):
         # Import lazily, because commands in other directories do not need these modules.
         from stead.cli.fleet_selection import run_for_fleet
@@ -113,12 +116,16 @@ def run(args: list[str]) -> int:
     return run_without_fleet(args)
 
 
-def advise_for_caller(args: list[str], environment: str) -> None:
+def advise_for_caller(args: list[str], environment: str, application: str = "") -> None:
     """Let the advice of a command that runs over SSH lead to the environment that has sent it."""
     from stead.cli.fleet_commands import RAW_OUTPUT_COMMANDS, CommandLine
-    from steadlib.advice import add_environment
+    from steadlib.advice import adapt_for_project, add_environment
 
     hint_rewriters.messages = partial(add_environment, selector=environment)
+    if application:
+        hint_rewriters.messages = partial(
+            adapt_for_project, service=application, environment=environment
+        )
     if not CommandLine.parse(args).path.startswith(RAW_OUTPUT_COMMANDS):
         hint_rewriters.data = hint_rewriters.messages
 

@@ -14,7 +14,12 @@ def format_exec_command(service: str, command: Sequence[str], *, is_plain: bool)
     return ["svc", "exec", *(["--plain"] if is_plain else []), service, *command]
 
 
-def run_attached(ssh: Ssh, arguments: Sequence[str], environment: str) -> int:
-    """Run a command, whose advice then leads to `environment`, and return its exit code."""
+def run_attached(
+    ssh: Ssh, arguments: Sequence[str], environment: str, application: str = ""
+) -> int:
+    """Run a command, whose advice then leads to `environment`, and return its exit code.
+
+    With a project's `application`, the advice names the project's commands.
+    """
     show_equivalent_command(arguments, ssh.shown_name)
-    return ssh.run_attached(with_caller([PROGRAM, *arguments], environment))
+    return ssh.run_attached(with_caller([PROGRAM, *arguments], environment, application))

@@ -26,7 +26,6 @@ STAGING_CASES = [
         "set check-home-page = false in [service.shop-staging]",
         "set check-home-page = false in stead.toml",
     ),
-    ("@web1 and root@web2 are unreachable", "web1 and root@web2 are unreachable"),
 ]
 UNCHANGED = [
     "stead restore --host root@web1 --env staging",
@@ -52,3 +51,9 @@ def test_production_needs_no_option():
         adapt_for_project("stead logs shop; then stead apply", "shop", "")
         == "stead logs; then stead up"
     )
+
+
+def test_only_the_mark_of_an_ssh_alias_is_removed():
+    text = "@web1, root@web1, @daily and @web1/package"
+    adapted = adapt_for_project(text, "shop", "", entries=["@web1", "root@web2"])
+    assert adapted == text.removeprefix("@")

@@ -13,7 +13,10 @@ from steadlib.cli.console import hint_rewriters
 
 def build_adapter(project: Project) -> Callable[[str], str]:
     environment = "" if project.environment == PRODUCTION else project.environment
-    return partial(adapt_for_project, service=project.service, environment=environment)
+    entries = [login.to_entry() for login in project.hosts]
+    return partial(
+        adapt_for_project, service=project.service, environment=environment, entries=entries
+    )
 
 
 def advise_for_project(project: Project) -> None:

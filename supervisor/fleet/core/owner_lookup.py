@@ -78,10 +78,11 @@ def choose_adviser(records: Records, group: str = "") -> Callable[[str], str]:
     What no owner declares, such as a host, concerns the only owner, or else the fleet file.
     """
     documents = list(iter_documents(records))
-    owner = choose_document(documents, group.partition(".")[0]).owner
+    document = choose_document(documents, group.partition(".")[0])
     if len(documents) == 1:
-        owner = documents[0].owner
+        (document,) = documents
+    owner, entries = document.owner, document.content.declaration.hosts
     if owner == FLEET_FILE:
         return partial(add_environment, selector=read_selector(records))
     application, environment = owner.replace(".", "-"), owner.partition(".")[2]
-    return partial(adapt_for_project, service=application, environment=environment)
+    return partial(adapt_for_project, service=application, environment=environment, entries=entries)
