@@ -61,8 +61,9 @@ def show_result(
     # A `record` line only announces a revision that changes nothing on the hosts.
     has_changes = any(line.action != RECORD_ACTION for line in lines)
     differs = bool(has_changes or plan.drift or setup.failures)
+    exit_code = EXIT_DIFFERS if options.dry_run and differs else 0
     if plan.state.owner != FLEET_FILE:
-        return 0  # A project's command prints its own result.
+        return exit_code  # A project's command prints its own result.
     if options.as_json:
         rows = build_json_rows(lines)
         drift = list(map(hint_rewriters.messages, [*map(str, setup.failures), *plan.drift]))
@@ -74,7 +75,7 @@ def show_result(
         say(f"nothing to do: the fleet matches the file{place}")
     elif options.wait_s and not options.dry_run:
         say(f"done in {describe_running_time()}{place}")
-    return EXIT_DIFFERS if options.dry_run and differs else 0
+    return exit_code
 
 
 def show_plan_without_ring(

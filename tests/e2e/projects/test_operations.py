@@ -27,6 +27,11 @@ def test_a_project_is_operated_from_its_directory(ann: Laptop, lab: Lab) -> None
     check_maintenance(ann, lab, first)
     messages = check_notify(ann, lab)
     check_staging(ann, lab, second, messages)
+
+
+def test_a_deployer_is_removed_and_the_first_host_is_lost(ann: Laptop, lab: Lab) -> None:
+    ann.env[ENGINE_VARIABLE] = "fleet"
+    first, _ = deploy_greeter(ann, 2)
     check_deployers(ann)
     check_unreachable_first_host(ann, lab, first)
 
@@ -117,8 +122,10 @@ def check_deployers(ann: Laptop) -> None:
     assert [row["person"] for row in bob.json("deployer", "list")] == ["ann", "bob"]
     bob.stead("deployer", "remove", "eve", code=Exit.NOT_FOUND)
     bob.stead("deployer", "remove", "bob", code=Exit.CONFLICT)  # His release runs.
-    bob.commit("stead.toml", "healthy-for", 'memory = "200MiB"\nhealthy-for')
-    bob.stead("deployer", "remove", "ann", code=Exit.CONFLICT)  # It would apply that line.
+    bob.commit(
+        "stead.toml", "healthy-for", 'check-home-page = false\ntraffic-check = "off"\nhealthy-for'
+    )
+    bob.stead("deployer", "remove", "ann", code=Exit.CONFLICT)  # It would apply those lines.
     bob.git("revert", "--no-edit", "HEAD")
     assert bob.json("deployer", "remove", "ann")["removed"]
     assert [row["person"] for row in bob.json("deployer", "list")] == ["bob"]

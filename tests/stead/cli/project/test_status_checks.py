@@ -23,7 +23,7 @@ def build_problem(kind, level="failed", group=APP, **fields):
     return Problem(kind=kind, level=level, group=group, **(defaults | fields))
 
 
-def translate(*problems, hosts=HOSTS, data=(), **fields):
+def translate(*problems, project=PROJECT, hosts=HOSTS, data=(), **fields):
     status = FleetStatus(
         groups=[],
         undeclared=[],
@@ -33,7 +33,7 @@ def translate(*problems, hosts=HOSTS, data=(), **fields):
         data=list(data),
         **fields,
     )
-    checks = list_checks(status, PROJECT, hosts)
+    checks = list_checks(status, project, hosts)
     return StatusReport(checks=checks, overview={}, rows=[], losses=[])
 
 
@@ -46,7 +46,8 @@ def translate(*problems, hosts=HOSTS, data=(), **fields):
         (build_problem("disk full", "at risk", ""), "disk", "needs attention"),
         (build_problem("check failed", need="site"), "site", "needs attention"),
         (build_problem("check failed", group="", need="visit"), "port", "needs attention"),
-        (build_problem("check failed", need="firewall"), "access", "needs attention"),
+        (build_problem("check failed", need="firewall"), "access", "at risk"),
+        (build_problem("check failed", need="confinement"), "service", "at risk"),
         (build_problem("tunnel broken", need="tunnel"), "tunnel", "needs attention"),
         (build_problem("backup problem", need="backup"), "backup", "needs attention"),
         (build_problem("no certificate", need="site"), "certificate", "needs attention"),
@@ -113,3 +114,9 @@ def test_data_is_at_risk_without_a_backup_elsewhere(place, verdict):
 def test_an_update_with_too_few_requests_is_unverified():
     report = translate(unverified_updates={APP: "only 3 requests"})
     assert (report.checks[0].kind, build_json(report)["verdict"]) == ("release", "unverified")
+
+
+def test_a_missing_firewall_fails_if_it_opens_a_restricted_site():
+    problem = build_problem("check failed", need="firewall")
+    check = translate(problem, project=replace(PROJECT, requires_password=True)).checks[0]
+    assert (check.kind, check.result) == ("access", "failed")
