@@ -38,7 +38,7 @@ def remove_keys(checkout: ProjectDirectory, person: str, *, as_json: bool) -> No
         comparison = replace(options, dry_run=True, builds=replace(options.builds, removed_keys=()))
         if apply_over_ssh(fleet, comparison, store_ring_key=None):
             raise ConflictError(
-                PROJECT_FILE,
+                f"your copy of {PROJECT_FILE}",
                 "differs from what the hosts run, and this command would apply it",
                 next=f"git pull, or run {checkout.project.format_command('up')} first",
             )
