@@ -87,6 +87,7 @@ class ProjectHosts(Struct, frozen=True, kw_only=True):
     logins: Mapping[str, str]  # By the name in the ring.
     data_login: str = ""  # The host with the servers' data, if there are any.
     unreachable: Mapping[str, str] = {}  # Why this machine cannot reach some of them.
+    ports: tuple[int, ...] = ()  # Those on which the application listens there.
 
 
 def list_checks(status: FleetStatus, project: Project, hosts: ProjectHosts) -> list[Check]:
@@ -142,6 +143,9 @@ def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) 
             for text in map(adapt, problem.symptoms)
         ),
     )
+    if problem.need == Need.FIREWALL and hosts.ports:
+        ports = ", ".join(map(str, hosts.ports))
+        check = replace(check, saw=f"{check.saw}; {project.service} listens on port {ports}")
     if problem.kind != ProblemKind.HOST_LOST:
         yield check
         return

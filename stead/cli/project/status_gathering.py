@@ -42,7 +42,10 @@ def fetch_report(checkout: ProjectDirectory) -> StatusReport:
 
 def _describe_hosts(opened: OpenProject) -> ProjectHosts:
     members, data_entry = opened.state.members, find_data_entry(opened)
+    service = opened.checkout.project.service
+    claims = [claim for claim in opened.state.fleet.claims if claim.service == service]
     return ProjectHosts(
+        ports=tuple(sorted({port for claim in claims for port in claim.ports})),
         logins={
             members[host.member_id].label: str(Login.parse(entry))
             for entry, host in opened.state.fleet.declaration.hosts.items()
