@@ -40,14 +40,22 @@ class OpenProject(NamedTuple):
 
 
 @contextmanager
+def open_ring(
+    checkout: ProjectDirectory, *, is_quiet: bool = False
+) -> Iterator[tuple[Connections, Ring, RingState]]:
+    """Connect to the first host that responds, even if the project is not deployed yet."""
+    advise_for_project(checkout.project)
+    with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
+        connections.choose_contact(connections.entries, is_quiet=is_quiet)
+        ring = Ring(SshClient(connections), connections.fleet.owner)
+        yield connections, ring, ring.fetch_state()
+
+
+@contextmanager
 def open_project(checkout: ProjectDirectory, *, is_quiet: bool = False) -> Iterator[OpenProject]:
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
-    advise_for_project(project)
-    with Connections(translate(project, checkout.path, Circumstances())) as connections:
-        connections.choose_contact(connections.entries, is_quiet=is_quiet)
-        ring = Ring(SshClient(connections), connections.fleet.owner)
-        state = ring.fetch_state()
+    with open_ring(checkout, is_quiet=is_quiet) as (connections, ring, state):
         declared = state.fleet.declaration.services.get(project.service)
         if declared is None:
             raise NotFoundError(

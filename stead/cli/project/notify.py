@@ -10,7 +10,7 @@ from hart.config.secret_generation import generate_secret
 from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
-from stead.cli.project.settings import read_secret
+from stead.cli.project.variable_input import read_secret
 from stead.cli.project.webhook import change_webhook, show_webhook
 from stead.environments import format_project_command
 from stead.files import project_directory
