@@ -22,6 +22,8 @@ from tests.support.lab.server_builds import build_servers
 from tests.support.paths import PROJECT
 
 APPLICATIONS = PROJECT / "tests/stead/project/applications"
+# A Git worktree that shares the main checkout's environment selects its own code with this.
+SOURCE_PATH = list(filter(None, [os.environ.get("PYTHONPATH")]))
 
 
 class Exit(IntEnum):
@@ -62,7 +64,9 @@ class Laptop:
             **git_env,
             **stead_env,
             "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}",
-            "PYTHONPATH": str(Path(__file__).with_name("visiting")),
+            "PYTHONPATH": os.pathsep.join(
+                [str(Path(__file__).with_name("visiting")), *SOURCE_PATH]
+            ),
             "LAB_NETWORK": str(lab.network),
         }
         self.all_output = ""  # The output of all commands so far.
@@ -83,7 +87,7 @@ class Laptop:
         """Run later commands inside the lab's network, where no package index is reachable."""
         self._program = [*self.lab.nsenter, forked.STEAD]
         self.env["no_proxy"] = self.env["NO_PROXY"] = "*"
-        self.env.pop("PYTHONPATH", None)
+        self.env["PYTHONPATH"] = os.pathsep.join(SOURCE_PATH)
         return self
 
     def create(self, application: str, extra_settings: str = "", *, name: str = "") -> Laptop:
