@@ -132,6 +132,7 @@ def confirm_plan(plan: FleetPlan, options: ApplyOptions) -> None:
     if plan.obstacles:
         raise joined(plan.obstacles)
     confirm_if_needed(plan.list_lines(), options)
+    options.before_steps(plan)
 
 
 def refuse_remaining_drift(plan: FleetPlan, revision: int) -> None:

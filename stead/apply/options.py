@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec import Struct
 
 from stead.apply.outdated_checkout import Clone
 from stead.apply.packages.releases import BuildOptions
+from stead.plan.fleet_plan import FleetPlan
 from stead.plan.restore_plan import RestorePlan
 
 
@@ -27,3 +30,5 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     requires_upgrade: bool = False  # Whether a failed upgrade of Stead fails the command.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
     holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.
+    # It gets each plan after the confirmation, and may still wait or refuse.
+    before_steps: Callable[[FleetPlan], None] = lambda _: None

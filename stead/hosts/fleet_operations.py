@@ -64,3 +64,11 @@ class ListPurgedData(Operation[list[str]], tag="list_purged_data"):
 
 class PurgeHost(Operation[list[str]], tag="purge_fleet_host"):
     pass
+
+
+class Uninstall(Operation[list[str]], tag="uninstall"):
+    """Delete Stead, unless the host has data of any service. Return the paths that prevent it."""
+
+
+class ListDataFiles(Operation[list[str]], tag="data_files"):
+    service: str

@@ -28,6 +28,8 @@ from supervisor.fleet.messages import FleetState
 # These limits keep the records below a quarter of the declaration's size limit.
 EARLIER_PER_PACKAGE_MAX: Final = 20
 EARLIER_MAX: Final = 100
+# Each host of a project has all recorded releases installed, so that it can roll back alone.
+EARLIER_PER_PROJECT_MAX: Final = 4
 
 
 class DeployerKey(Struct, frozen=True):
@@ -118,13 +120,14 @@ def update_records(
     earlier: Records,
     new_keys: Mapping[str, DeployerKey],
     file_keys: Iterable[str],
+    earlier_max: int = EARLIER_PER_PACKAGE_MAX,
 ) -> Records:
     """Return the records of a revision that runs the `current` builds."""
     current = list(dict.fromkeys(current))
     counts, kept = Counter[Ident](), list[Build]()
     for build in earlier.builds:
         family = Ident.parse(build.release).family
-        if build not in current and counts[family] < EARLIER_PER_PACKAGE_MAX:
+        if build not in current and counts[family] < earlier_max:
             counts[family] += 1
             kept.append(build)
     builds = (*current, *kept[:EARLIER_MAX])

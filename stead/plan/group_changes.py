@@ -61,6 +61,8 @@ from supervisor.model.site_access import RESTRICTIONS, get_rules
 from supervisor.model.spec.spec import ReconcileAction, reconcile
 
 # The verb and the reason of the line for a spec, by what the new spec does to a running service.
+IN_TURNS: Final = "the hosts take turns"
+AT_ONCE: Final = "all hosts update at once"
 SPEC_LINES = {
     ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
     ReconcileAction.START: ("start", "its desired state is up"),
@@ -158,7 +160,14 @@ def update_at_once(plan: GroupPlan, groups: Collection[str]) -> GroupPlan:
         name: replace(request, is_overlapping=name in groups)
         for name, request in plan.requests.items()
     }
-    return replace(plan, requests=requests)
+    names = {group.partition(".")[0] for group in groups}
+    lines = tuple(
+        replace(line, reason=line.reason.replace(IN_TURNS, AT_ONCE))
+        if line.subject in names
+        else line
+        for line in plan.lines
+    )
+    return replace(plan, requests=requests, lines=lines)
 
 
 def _mention_rounds(line: PlanLine, overlaps: Overlaps) -> PlanLine:
@@ -353,7 +362,7 @@ class GroupPlanner:
             default = ("change", "no restart is needed")
             action, reason = SPEC_LINES.get(reconcile(before, after).action, default)
             if action == "restart" and [change.key for change in changes] == ["ident"]:
-                reason = "its release differs; the hosts take turns"
+                reason = f"its release differs; {IN_TURNS}"
             if action == "change" and before.private_network != after.private_network:
                 reason = "its address changes; if that needs a restart, the hosts take turns"
             if leaves_group := before.service_group != after.service_group:

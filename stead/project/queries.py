@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.fleet_operations import ListDataFiles
 from stead.hosts.operations import GetBuild, ReadFile
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
@@ -38,7 +39,7 @@ def iter_before_rollout(hosts: Hosts, host: Host, release: str = "") -> Iterator
     project = hosts.project
     yield from _iter_common(hosts, host)
     yield operations.GetInventory()
-    yield operations.ListDataFiles(project.service)
+    yield ListDataFiles(project.service)
     yield _list_secrets(SECRETS_GROUP)
     if release:
         yield operations.DescribePackage(release)

@@ -57,6 +57,9 @@ class HostStore(OwnDepot, Protocol):
     def list_missing(self, hosts_by_release: Mapping[str, Collection[str]]) -> list[str]:
         """Return the releases that one of their hosts lacks."""
 
+    def install_from_depot(self, release: str, keys: Sequence[str], hosts: Collection[str]) -> bool:
+        """Install a release from the depot at `url`, if there is one, and return the success."""
+
 
 class HostAccess(Protocol):
     """The fleet's SSH hosts. `preferred` names those to try first, such as `root@web1`."""

@@ -21,6 +21,7 @@ from builder.execution.faults import Fault
 from hart.keys.format import parse_key
 from stead.apply.packages.build_machines import Archives, BuildMachines
 from stead.clones import get_deployer_name
+from stead.environments import format_project_command
 from stead.files.fleet_file import FleetFile
 from stead.hosts.build import Builder
 from stead.hosts.build_source import BuildSource, PlanChoice
@@ -29,9 +30,11 @@ from stead.hosts.operations import ListArtifacts, ReadFile
 from stead.hosts.plan_files import flatten
 from stead.hosts.plan_questions import require_answers
 from stead.plan.build_records import DeployerKey
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import HostSystem
 
 SSH_ADVICE: Final = 'set builder = "{login}" in [fleet]'
+CONFIG_ADVICE: Final = "add to the service's [config] table:"
 AWS_ADVICE: Final = 'in [fleet], set aws.image = "ubuntu", or a builder with an older system'
 
 
@@ -49,6 +52,7 @@ class BuildJob(Struct, frozen=True):
     hosts: Mapping[str, HostSystem]
     held_packages: tuple[str, ...] = ()
     choice: PlanChoice = PlanChoice()
+    stored_keys: tuple[str, ...] = ()  # The configuration keys that `stead set` has stored.
 
     def open_builder(
         self, accepted: Sequence[str], ignored_sources: Iterable[str], *, sandbox: bool
@@ -60,6 +64,7 @@ class BuildJob(Struct, frozen=True):
         a build with a fault. A remote machine gets the `ignored_sources` too.
         """
         fleet, directory = self.fleet, self._provide_directory()
+        is_project = fleet.owner != FLEET_FILE
         source = BuildSource(
             origin=fleet.origin,
             name=f"{fleet.origin}.{self.service}",
@@ -72,7 +77,7 @@ class BuildJob(Struct, frozen=True):
                 for host, system in self.hosts.items()
                 if system.glibc
             },
-            glibc_advice=SSH_ADVICE if fleet.hosts or not fleet.aws_roles else AWS_ADVICE,
+            glibc_advice=self._advise_on_glibc(),
             sandbox=sandbox,
             is_brief=True,
             refused_faults=tuple(fault for fault in Fault if {fault, "all"}.isdisjoint(accepted)),
@@ -85,14 +90,22 @@ class BuildJob(Struct, frozen=True):
                 directory,
                 fleet.environment,
                 accepted,
-                command="stead apply fleet.toml",
-                set_command="add to the service's [config] table:",
+                command=self._format("up") if is_project else "stead apply fleet.toml",
+                set_command=self._format("set") if is_project else CONFIG_ADVICE,
                 provided_keys=self._list_provided_keys(),
             ),
         )
         return Builder(
             self.machines.open_builder(self.target, list(self.hosts)), source, self.choice
         )
+
+    def _format(self, command: str) -> str:
+        return format_project_command(command, self.fleet.environment)
+
+    def _advise_on_glibc(self) -> str:
+        if self.fleet.owner != FLEET_FILE:
+            return f"run: {self._format('up')} --builder {{login}}"
+        return SSH_ADVICE if self.fleet.hosts or not self.fleet.aws_roles else AWS_ADVICE
 
     def build(self, builder: Builder, *, force: bool) -> str:
         """Build the service's plan, and return the release."""
@@ -107,7 +120,7 @@ class BuildJob(Struct, frozen=True):
         group = self.fleet.services[self.service].spec.service_group
         secret_keys = [key.key for key in self.fleet.secret_keys if key.group == str(group)]
         stated = flatten(self.fleet.desired.config.get(group, {}))
-        return [*secret_keys, *(key for key, _ in stated)]
+        return [*secret_keys, *(key for key, _ in stated), *self.stored_keys]
 
     def _provide_directory(self) -> Path:
         """Return the plan's directory. A shipped plan is copied, because a build may edit it."""

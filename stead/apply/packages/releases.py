@@ -46,7 +46,9 @@ from stead.files.combined_errors import refuse_all
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import make_unbuilt_ident
 from stead.hosts.build_source import PlanChoice
+from stead.hosts.plan_files import flatten
 from stead.plan.build_records import (
+    EARLIER_PER_PROJECT_MAX,
     DeployerKey,
     Records,
     add_saved_records,
@@ -54,6 +56,7 @@ from stead.plan.build_records import (
     update_records,
     without_keys,
 )
+from stead.plan.configuration import read_config
 from stead.plan.implied.postgresql_standbys import (
     needs_synchronous_release,
     refuse_asynchronous_promotion,
@@ -66,6 +69,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
@@ -95,6 +99,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
         accepted: The omissions of generated plans that the user accepts.
         choice: How a project's plan is generated.
         pinned: The releases to use instead of those of the sources, by service.
+        depot_url: The depot that gets a copy of each build of a project.
         removed_keys: The deployer keys to forget, with their builds.
     """
 
@@ -104,6 +109,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
     sandbox: bool = True
     choice: PlanChoice = PlanChoice()
     pinned: Mapping[str, str] = {}
+    depot_url: str = ""
     removed_keys: tuple[str, ...] = ()
     promotion: Promotion | None = None
 
@@ -209,6 +215,8 @@ class ReleaseFinder:
         running = dict(self._list_running_releases())
         candidates = [(name, build.release) for name, build in recorded.items() if build]
         previous = list(self._list_previous_builds())
+        if isinstance(self._machines.own_depot, HostStore):
+            previous = list(dict.fromkeys([*previous, *self._list_earlier_builds()]))
         self._missing = self._list_missing([*candidates, *running.items(), *previous])
         # A rebuild comes first, so that other services with the same plan get its result.
         names = sorted(recorded, key=lambda name: name not in (*options.rebuilt, *self._outdated))
@@ -229,12 +237,22 @@ class ReleaseFinder:
                 name: Ident.parse_full(build.release) if build else self._make_placeholder(name)
                 for name, build in builds.items()
             },
-            records=update_records(current, self._records, self._keys, fleet.origin_keys),
+            records=self._update_records(current),
             source_paths=tuple(path for item in self._sources.values() for path in item.paths),
             lines=tuple(self._lines),
             notes=tuple(self._notes),
             drift=tuple(self._drift),
         )
+
+    def _update_records(self, current: Sequence[Build]) -> Records:
+        earlier, file_keys = self._records, self._fleet.origin_keys
+        if not isinstance(self._machines.own_depot, HostStore):
+            return update_records(current, earlier, self._keys, file_keys)
+        # A series of failed builds must not displace the release that still serves.
+        needed = {release for _, release in self._list_previous_builds()}
+        builds = sorted(earlier.builds, key=lambda build: build.release not in needed)
+        earlier = replace(earlier, builds=tuple(builds))
+        return update_records(current, earlier, self._keys, file_keys, EARLIER_PER_PROJECT_MAX)
 
     def _find_altered_values(self) -> Iterator[SteadError]:
         """Check the hooks of each plan.sh. A pinned release has no sources, and is left out."""
@@ -282,7 +300,11 @@ class ReleaseFinder:
 
     def _create_job(self, name: str, held_packages: tuple[str, ...] = ()) -> building.BuildJob:
         target, hosts = self._choose_target(name), self._systems[name]
-        return building.BuildJob(self._fleet, self._machines, name, target, hosts, held_packages)
+        job = building.BuildJob(self._fleet, self._machines, name, target, hosts, held_packages)
+        if self._fleet.owner == FLEET_FILE:
+            return job
+        config = read_config(self._state.get_group(self._fleet.services[name].spec.service_group))
+        return replace(job, stored_keys=tuple(key for key, _ in flatten(config)))
 
     def _choose_target(self, name: str) -> str:
         """Return the target of a service's hosts. Without any, it is that of the other hosts."""
@@ -318,6 +340,13 @@ class ReleaseFinder:
                 running = self._state.get_group(service.spec.service_group).good_release
                 releases = filter(None, (declared.get(name), running))
                 yield from ((name, release) for release in releases)
+
+    def _list_earlier_builds(self) -> Iterator[tuple[str, str]]:
+        """Yield the recorded releases of each service, to which a rollback can return."""
+        for name, declared in self._state.fleet.declaration.list_built_releases().items():
+            for build in self._records.builds if name in self._fleet.plans else ():
+                if Ident.parse(build.release).family == Ident.parse(declared).family:
+                    yield name, build.release
 
     def _list_missing(self, releases: Sequence[tuple[str, str]]) -> set[str]:
         """Return the releases that the depot lacks. Each is given with its service."""
@@ -412,13 +441,13 @@ class ReleaseFinder:
         """Copy a release from a host to the depot, and return whether that is possible."""
         depot = self._machines.own_depot
         archives = self._machines.find_copy(release, list(self._systems[name])) if depot else None
+        if archives is None and isinstance(depot, HostStore) and not self._is_dry_run:
+            return depot.install_from_depot(release, self._list_trusted_keys(), self._systems[name])
         if depot is None or archives is None:
             return False
-        self._record_line(
-            PlanLine(
-                "upload", release, f"the depot lacks it, and {archives.agent.shown_name} has it"
-            )
-        )
+        receiver = "a host" if isinstance(depot, HostStore) else "the depot"
+        reason = f"{receiver} lacks it, and {archives.agent.shown_name} has it"
+        self._record_line(PlanLine("upload", release, reason))
         if not self._is_dry_run:
             depot.store(archives, self._list_trusted_keys(), self._systems[name], channel)
         self._missing.discard(release)
@@ -522,10 +551,10 @@ class ReleaseFinder:
                     "has the name of another key of the fleet",
                     next=f"delete {builder.keys_dir}/{key_name}.*, and use --rebuild {name}",
                 )
+        if self._machines.own_depot is None or self._options.depot_url:
+            builder.upload([artifact.path for artifact in archives.artifacts])
         if self._machines.own_depot is not None:
             self._machines.own_depot.store(archives, self._list_trusted_keys(), self._systems[name])
-        else:
-            builder.upload([artifact.path for artifact in archives.artifacts])
         self._built.add(release)
         names = tuple(sorted(keys))
         build = Build(

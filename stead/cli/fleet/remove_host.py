@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import redirect_stdout, suppress
+from contextlib import redirect_stdout
 
 import click
 from msgspec.structs import replace
@@ -39,6 +39,7 @@ from stead.plan.placement import place_services
 from stead.targets.ssh import expulsion, teardown
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.host_removal import identify_members, survey_removal
 from stead.targets.ssh.shared_hosts import list_shared_hosts, refuse_shared_hosts
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_outcome
@@ -88,19 +89,12 @@ def remove_host(
     with Connections(fleet, former_entries=entries) as connections:
         connections.acquire_fleet_mutex([*fleet.ssh_hosts, *entries], "host remove")
         state = fetch_fleet_state(fleet)
-        surveys = teardown.survey_hosts(connections, entries)
+        removal = survey_removal(connections, entries, state, list_shared_hosts(state))
+        surveys = removal.surveys
         refuse_unknown_hosts(connections, set(entries) - present.hosts.keys(), state)
         member_ids = identify_members(connections, entries, state)
         if purge:
             refuse_shared_hosts(state, member_ids, is_purge=True)
-        # A host that another owner lists only loses this file's services.
-        shared = list_shared_hosts(state)
-        expelled_ids = [member_id for member_id in member_ids if member_id not in shared]
-        surveys = {
-            entry: survey
-            for entry, survey in surveys.items()
-            if shared.isdisjoint(identify_members(connections, [entry], state))
-        }
         jobs = teardown.select_jobs(connections, surveys, wait_s)
         plan = running_jobs.plan(jobs)
         plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
@@ -109,7 +103,7 @@ def remove_host(
         lost = list_lost_backups(connections.read_state(connections.contact), member_ids)
         plan += filter(None, (describe_lost_backups(item, is_purge=purge) for item in lost))
         confirm_plan(plan, yes=yes)
-        if expelled_ids:
+        if removal.expelled_ids:
             expulsion.update_key_copy(connections, choose_key_copy(fleet))
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
@@ -119,9 +113,7 @@ def remove_host(
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         if purge and surveys:
             replace_backups(Ring(SshClient(connections)), member_ids, entries)
-        connections.acquire_both_mutexes(surveys, "host remove")
-        teardown.stop_hosts(connections, list(surveys), purge=purge, leaves_ring=True)
-        expulsion.expel_members(connections, expelled_ids, choose_key_copy(fleet))
+        removal.finish(connections, choose_key_copy(fleet), purge=purge)
         failures = [connections.failures[key] for key in entries if key in connections.failures]
         if purge and failures:
             raise joined(failures)
@@ -165,22 +157,6 @@ def refuse_unknown_hosts(
                 "cannot be reached, and the ring no longer knows which member had this login",
                 next="find its name with stead ring members, and run stead ring expel NAME",
             )
-
-
-def identify_members(
-    connections: Connections, entries: Sequence[str], state: FleetState
-) -> list[str]:
-    """Return the IDs of the hosts in the ring. Refuse a host that another line also names."""
-    member_ids = set()
-    for entry in entries:
-        if declared := state.declaration.hosts.get(entry):
-            member_ids.add(declared.member_id)
-        with suppress(SteadError):
-            member_ids.add(connections.open_member(entry).member_id)
-    for key, declared in state.declaration.hosts.items():
-        if key in connections.fleet.hosts and declared.member_id in member_ids:
-            raise UsageError(key, "is the same host, and stays in the file", next=f"name {key}")
-    return sorted(member_ids & {host.member_id for host in state.hosts})
 
 
 def replace_backups(ring: Ring, leaving_ids: Collection[str], entries: Sequence[str]) -> None:

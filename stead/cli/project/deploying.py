@@ -21,12 +21,15 @@ from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
-from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.hints import advise_for_project
+from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
+from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
+from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
 from stead.project.steps.build import preview_package
 from stead.project.up import Result
@@ -36,6 +39,7 @@ from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConfigError, ConflictError
 from steadlib.limits import FLEET_WAIT_S
+from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.messages import FleetState, GetFleet
 
 
@@ -56,35 +60,73 @@ def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
 
 
 def deploy(
-    checkout: ProjectDirectory, options: ApplyOptions, *, force: bool, command: str = "up"
+    checkout: ProjectDirectory,
+    options: ApplyOptions,
+    *,
+    force: bool,
+    command: str = "up",
+    hosts: HostOptions = NO_HOST_OPTIONS,
 ) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
     project, path = checkout.project, str(checkout.path / PROJECT_FILE)
     undo_policy = UndoPolicy.ALLOW if force else UndoPolicy.REFUSE
-    options = replace(options, clone=find_clone(path, undo_policy))
+    builds = replace(options.builds, depot_url=project.depot_url)
+    options = replace(options, clone=find_clone(path, undo_policy), builds=builds)
     advise_for_project(project)
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,
     ):
         connections.command_title = f"`stead {command}` of {project.service}"
-        connections.fleet = replace(connections.fleet, name=find_ring_name(connections))
+        change = HostChange(checkout, connections, hosts, yes=options.yes, force=force)
+        change.prepare(options)
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
         state = target.ring.fetch_state()
         _refuse_unconverted(checkout, state)
+        change.review(state)
         if not state.fleet.revision:
             checkout.save()  # If the build stops, its advice needs the hosts.
             options = replace(options, clone=find_clone(path, undo_policy))
-        _provide_plan(target, state, options)
-        binds = tuple(preview_package(checkout.path).binds)
+        clone = options.clone
+        if hosts.keeps_releases:
+            options, binds = _pin_running_releases(checkout, options, state)
+        else:
+            _provide_plan(target, state, options)
+            binds = tuple(preview_package(checkout.path).binds)
+
+        def before_steps(plan: FleetPlan) -> None:
+            if hosts.keeps_releases and clone is not None and not force:
+                refuse_reverted_settings(clone, plan)
+            change.end_jobs(plan)
+
+        options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
         _apply_with_required_values(checkout, target, fleet, options, state)
         checkout.save()
+        change.finish(state)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+
+
+def _pin_running_releases(
+    checkout: ProjectDirectory, options: ApplyOptions, state: RingState
+) -> tuple[ApplyOptions, tuple[str, ...]]:
+    """Return the options that keep what runs, and the names of the application's binds.
+
+    After a failed deployment, that is not what the ring declares. The revision gets no commit,
+    because the releases are not built from this checkout.
+    """
+    project, declaration = checkout.project, state.fleet.declaration
+    pinned = {
+        name: state.get_group(state.get_declared_group(name)).good_release or release
+        for name, release in declaration.list_built_releases().items()
+    }
+    spec = state.get_group(project.group).spec or declaration.services[project.service].spec
+    binds = tuple(bind.name for bind in parse_spec(spec).binds)
+    return replace(options, clone=None, builds=replace(options.builds, pinned=pinned)), binds
 
 
 def _apply_with_required_values(
@@ -129,7 +171,8 @@ def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> No
 
 
 def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: FleetState) -> Result:
-    project, source = checkout.project, state.history[-1].checkout
+    project = checkout.project
+    source = next((item.checkout for item in reversed(state.history) if item.checkout), None)
     return Result(
         service=project.service,
         release=str(state.declaration.services[project.service].parse().ident),

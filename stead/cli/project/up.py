@@ -23,6 +23,7 @@ from steadlib.cli.invocation import describe_running_time
 from steadlib.cli.options import json_option
 from steadlib.errors import UsageError
 lazy from stead.apply.packages.releases import BuildOptions
+lazy from stead.cli.project import host_departure
 lazy from stead.cli.project.deploying import build_options, deploy
 
 
@@ -144,7 +145,8 @@ def up(
         builds = BuildOptions(
             refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
         )
-        result = deploy(checkout, build_options(builds, yes=yes), force=force)
+        hosts = host_departure.HostOptions(may_leave_data=leave_data, job_wait_s=wait_s)
+        result = deploy(checkout, build_options(builds, yes=yes), force=force, hosts=hosts)
         show_result(result, as_json=as_json)
         return
     request = Request(
@@ -190,6 +192,12 @@ def add_host(
         [*project_directory.find_project(environment).project.hosts, *map(Login.parse, hosts)]
     )
     checkout = project_directory.find_project(environment, {"hosts": list(map(str, logins))})
+    if uses_fleet_engine():
+        changes = host_departure.HostOptions(keeps_releases=True, job_wait_s=wait_s)
+        options = build_options(BuildOptions(), yes=yes)
+        result = deploy(checkout, options, force=force, command="host add", hosts=changes)
+        show_result(result, as_json=as_json)
+        return
     show_result(
         bring_up(
             checkout,
@@ -264,6 +272,21 @@ def remove_host(
             "would have no hosts left",
             next=f"to stop the project: {project.format_command('down')}",
         )
+    if uses_fleet_engine():
+        changes = host_departure.HostOptions(
+            keeps_releases=True,
+            removed=tuple(map(Login.parse, hosts)),
+            listed_labels=tuple(configured_labels),
+            forgets=forget,
+            purges=purge,
+            may_leave_data=leave_data,
+            job_wait_s=wait_s,
+        )
+        checkout = project_directory.find_project(environment, {"hosts": remaining})
+        options = build_options(BuildOptions(), yes=yes)
+        result = deploy(checkout, options, force=force, command="host remove", hosts=changes)
+        show_result(result, as_json=as_json)
+        return
     request = Request(
         command_name="host remove",
         job_wait_s=wait_s,

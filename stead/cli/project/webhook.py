@@ -7,6 +7,7 @@ decrypt them, and that therefore send notifications.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from hart.config.secret_generation import generate_secret
@@ -21,8 +22,10 @@ from stead.hosts.ring import wait_for_replication
 from stead.plan.present_secret_versions import name_present_value
 from stead.plan.ring_state import RingState
 from stead.plan.withdrawn_alerts import WEBHOOK_KEY
-from steadlib.cli.console import show_outcome
-from steadlib.errors import ConflictError
+from stead.targets.ssh.connections import Connections
+from steadlib.cli.console import show_outcome, warn
+from steadlib.errors import ConflictError, SteadError
+from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.features.notifications.message import SECRET_VARIABLE
@@ -73,6 +76,29 @@ def _test_and_store(opened: OpenProject, state: RingState, url: str) -> None:
         name = name_present_value(state, SECRETS_GROUP, key)
         readers = fetch_named_readers(opened.ring.send, SECRETS_GROUP, name, recipients)
         opened.ring.send(seal_value(name, value, readers, by=user, at=clock.wall()))
+
+
+def share_webhook(connections: Connections, earlier: RingState) -> None:
+    """Let the hosts read the webhook that have joined a project since its `earlier` state."""
+    if not earlier.get_group(SECRETS_GROUP).secrets:
+        return
+    state = connections.read_state(connections.contact)
+    owners = (state.fleet.declaration, *state.fleet.other_declarations)
+    if any(WEBHOOK_KEY in declaration.secret_names for declaration in owners):
+        return  # The fleet file chooses its readers.
+    group = state.get_group(SECRETS_GROUP)
+    readers = set(state.members).intersection(*(item.readers for item in group.secrets.values()))
+    # An operator may have excluded one of the earlier hosts on purpose.
+    excluded = earlier.fleet.declaration.list_member_ids().intersection(group.excluded)
+    if not (missing := sorted(state.fleet.declaration.list_member_ids() - readers - excluded)):
+        return
+    for entry in (*connections.usable, *connections.former_logins):
+        with suppress(SteadError):
+            if (host := connections.open_member(entry)).member_id in readers:
+                host.send(ChangeSecretReaders(group=SECRETS_GROUP, add=missing))
+                return
+    names = summarize_names(state.name_members(missing))
+    warn(f"{names} cannot read the webhook, so its alerts are not sent; next: stead notify URL")
 
 
 def show_webhook(url: str, *, as_json: bool) -> None:

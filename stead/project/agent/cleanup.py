@@ -7,9 +7,8 @@ from typing import Final
 
 from hart.image.store import ImageStore
 from hart.installed.tree import InstalledTree
-from stead.project.agent.uninstall import delete, find_installation, remove_stead
-from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject, Uninstall
-from steadlib.errors import ConflictError
+from stead.project.agent.uninstall import delete
+from stead.project.agent_protocol.operations import DeleteSecrets, PurgeProject
 from supervisor.backups.data_directory import SCRATCH_ROOT
 from supervisor.backups.databases import is_loaded
 from supervisor.client.local_root import ROOT
@@ -18,7 +17,6 @@ from supervisor.features.projects.services import get_archiver_name, list_possib
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.storage.project_paths import PROJECTS_DIR
-from supervisor.systemd.host_setup import SYSTEM
 
 # Everything else in a service's directory can contain its secrets.
 KEPT_DIRECTORIES: Final = ("data", "logs")
@@ -72,25 +70,4 @@ def purge_project(request: PurgeProject) -> list[str]:
     return remaining
 
 
-def uninstall(_: Uninstall) -> list[str]:
-    """Remove Stead from a host whose project has been purged. Backups are kept.
-
-    If the host has any other data, or files that Stead did not make, remove nothing and return
-    those paths. After the removal, the agent can no longer import modules.
-    """
-    try:
-        installation = find_installation(ROOT, SYSTEM)
-    except ConflictError as error:
-        return [error.thing]
-    blocking_paths = [
-        *installation.foreign,
-        *(ROOT.path / "svc").glob("*"),  # The directories of services.
-        *Path(PROJECTS_DIR).glob("*/before-restore-*"),  # Data that a restore has replaced.
-        *ROOT.keys.glob("*.sig.key"),  # Secret signing keys.
-    ]
-    if blocking_paths:
-        return sorted(map(str, blocking_paths))
-    return remove_stead(installation, purge=True, keep_backups=True)
-
-
-OPERATIONS = (delete_secrets, purge_project, uninstall)
+OPERATIONS = (delete_secrets, purge_project)

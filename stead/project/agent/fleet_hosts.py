@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hart.root import DEFAULT_ROOT, Root
 from stead.hosts.depot_unit import DEPOT_DATA_DIR, DEPOT_SETTINGS_DIR, DEPOT_UNIT, UNIT_MARK
-from stead.hosts.fleet_operations import ListPurgedData, PurgeHost, StopHost
+from stead.hosts.fleet_operations import ListPurgedData, PurgeHost, StopHost, Uninstall
 from stead.hosts.killed_processes import read_kills
 from stead.hosts.operations import ListKills
 from stead.project.agent.projects import is_in_fleet
@@ -15,6 +15,7 @@ from stead.project.agent.uninstall import delete, find_installation, list_instal
 from steadlib.errors import ConflictError
 from steadlib.linux.program import run_program
 from supervisor.backups.shares.mounting import detach
+from supervisor.client.local_root import ROOT
 from supervisor.model.storage.project_paths import PROJECTS_DIR
 from supervisor.systemd.host_setup import SYSTEM, USER_COMMENT, run_system_command
 
@@ -74,4 +75,25 @@ def purge_host(_: PurgeHost) -> list[str]:
     return [*remaining, *map(str, installation.foreign)]
 
 
-OPERATIONS = (stop_host, list_kills, list_purged_data, purge_host)
+def uninstall(_: Uninstall) -> list[str]:
+    """Remove Stead from a host whose project has been purged. Backups are kept.
+
+    If the host has any other data, or files that Stead did not make, remove nothing and return
+    those paths. After the removal, the agent can no longer import modules.
+    """
+    try:
+        installation = find_installation(ROOT, SYSTEM)
+    except ConflictError as error:
+        return [error.thing]
+    blocking_paths = [
+        *installation.foreign,
+        *(ROOT.path / "svc").glob("*"),  # The directories of services.
+        *Path(PROJECTS_DIR).glob("*/before-restore-*"),  # Data that a restore has replaced.
+        *ROOT.keys.glob("*.sig.key"),  # Secret signing keys.
+    ]
+    if blocking_paths:
+        return sorted(map(str, blocking_paths))
+    return remove_stead(installation, purge=True, keep_backups=True)
+
+
+OPERATIONS = (stop_host, list_kills, list_purged_data, purge_host, uninstall)

@@ -27,6 +27,7 @@ from supervisor.base.control.client import error_from_wire
 from supervisor.model.storage.project_paths import PROJECTS_DIR
 lazy from stead.agent import (
     builds_and_transfers,
+    data_files,
     depot,
     included_packages,
     read_only,
@@ -39,7 +40,6 @@ lazy from stead.project.agent import (
     addresses,
     claims,
     cleanup,
-    data_files,
     fleet_hosts,
     group_state,
     images,

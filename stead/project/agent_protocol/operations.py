@@ -47,10 +47,6 @@ class GetInventory(Operation[Inventory], tag="inventory"):
     pass
 
 
-class Uninstall(Operation[list[str]], tag="uninstall"):
-    pass
-
-
 # --- Files
 
 
@@ -101,10 +97,6 @@ class LoadNeeds(Operation[None], tag="needs"):
 
 
 class GetDatabasePassword(Operation[str], tag="database_password"):
-    service: str
-
-
-class ListDataFiles(Operation[list[str]], tag="data_files"):
     service: str
 
 

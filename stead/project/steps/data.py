@@ -7,10 +7,11 @@ from contextlib import suppress
 
 from hart.runtime.local_files import describe_split
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.fleet_operations import ListDataFiles
 from stead.hosts.host import map_concurrently
 from stead.missing_lines import MissingLine
 from stead.project import data_rules, desired_state
-from stead.project.agent_protocol.operations import DescribePackage, ListDataFiles
+from stead.project.agent_protocol.operations import DescribePackage
 from stead.project.agent_protocol.replies import Package
 from stead.project.hosts import Host, Hosts
 from steadlib.errors import NotFoundError

@@ -22,6 +22,7 @@ from typing import Final
 from msgspec import structs
 
 from stead.hosts import running_jobs, tunnels
+from stead.hosts.fleet_operations import Uninstall
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
 from stead.hosts.plan_files import flatten
@@ -32,7 +33,6 @@ from stead.project.agent_protocol.operations import (
     PurgeProject,
     ReadRecord,
     SaveRecord,
-    Uninstall,
 )
 from stead.project.backups import lineage
 from stead.project.hosts import Host, Hosts

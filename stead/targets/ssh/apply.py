@@ -134,19 +134,20 @@ def open_target(
         members = setup.list_members() if options.dry_run else connections.usable
         member_ids = {entry: connections.open_member(entry).member_id for entry in members}
     has_chosen_depot = setup.depot_host and not fleet.list_hosts([DEPOT_ROLE])
+    failures = [error for key, error in connections.failures.items() if key in connections.logins]
     result = HostSetup(
         member_ids=member_ids,
         depot_url=setup.depot.url if setup.depot else "",
         depot_authority=setup.depot.authority if setup.depot else "",
         depot_host=setup.depot_host if has_chosen_depot else "",
         lines=tuple(lines),
-        failures=(*connections.failures.values(), *setup.programs.failed_upgrades),
+        failures=(*failures, *setup.programs.failed_upgrades),
     )
     machines = BuildMachines(
         fleet=fleet,
         cleanup=connections,
         assume_yes=options.yes,
-        own_depot=_choose_own_depot(setup),
+        own_depot=_choose_own_depot(setup, options),
         hosts=SshHosts(connections),
         before_build=connections.release_hosts,
     )
@@ -154,9 +155,9 @@ def open_target(
     return Target(ring=ring, setup=result, machines=machines, logins=logins)
 
 
-def _choose_own_depot(setup: Setup) -> OwnDepot | None:
+def _choose_own_depot(setup: Setup, options: ApplyOptions) -> OwnDepot | None:
     if setup.fleet.owner != FLEET_FILE:
-        return HostPackages(setup.connections)
+        return HostPackages(setup.connections, options.builds.depot_url)
     return SshDepot(setup.connections, setup.depot_host, setup.depot) if setup.depot else None
 
 
@@ -192,6 +193,8 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
         if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
             refuse_if_new_key_would_be_lost(fleet)
         lines[:0] = setup.plan_replacement()
+    elif not is_complete and state is not None and not state.fleet.revision:
+        lines[:0] = setup.plan_replacement()  # The project is new to this ring.
     elif is_complete and state is not None and state.fleet.revision:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.is_rollback)
     if options.dry_run:

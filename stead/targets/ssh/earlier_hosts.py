@@ -20,16 +20,17 @@ from hart.toml import loads
 from stead import clones
 from stead.files.environment_tables import select_environment
 from stead.files.fleet_file import HOST, FleetFile
+from stead.files.project_directory import read_hosts
 from stead.hosts.local_state import get_last_hosts_path
 from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.plan.lines import PlanLine
 from stead.targets.ssh.setup_rules import HostSurvey
-from steadlib.errors import SteadError
+from steadlib.errors import ConflictError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.limits import HOST_FILE_MAX
 from steadlib.listing import summarize_names
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
 from supervisor.fleet.messages import FleetState
 from supervisor.model.private_network import NETWORK_SERVICE
 
@@ -71,6 +72,8 @@ def _list_dropped_hosts(fleet: FleetFile) -> list[str]:
 
 def _read_ssh_hosts(fleet: FleetFile, text: str) -> list[str]:
     """Return the SSH hosts that a version of the file has for the same ring."""
+    if fleet.owner != FLEET_FILE:
+        return [login.to_entry() for login in read_hosts(text, fleet.environment)]
     with suppress(SteadError):  # That version may be invalid, or lack the environment.
         top = Fields(loads(text, thing=fleet.source, limit=HOST_FILE_MAX), fleet.source)
         document = Fields(select_environment(top, fleet.environment), fleet.source)
@@ -102,6 +105,8 @@ def plan_replacement(
     """
     if set(earlier_hosts) <= set(unused):
         return []
+    if fleet.owner != FLEET_FILE:
+        return _plan_project_replacement(fleet, earlier_hosts, surveys)
     refuse_missing_lines(
         fleet.source,
         (
@@ -122,3 +127,19 @@ def plan_replacement(
     )
     advice = "list a host that has the fleet's data, so that the data can move"
     return [PlanLine("replace", f"the ring {fleet.name}", reason, is_removal=True, advice=advice)]
+
+
+def _plan_project_replacement(
+    fleet: FleetFile, earlier_hosts: Sequence[str], surveys: Mapping[str, HostSurvey]
+) -> list[PlanLine]:
+    subject = describe_subject(fleet.owner, fleet.name)
+    for host, survey in surveys.items():
+        if survey.runs_supervisor and not fleet.services.keys().isdisjoint(survey.system.services):
+            cause = f"still runs {subject}, so the new hosts would start a second one without data"
+            raise ConflictError(host, cause, next=f"list it in {fleet.source} again")
+    reason = (
+        f"it was on {summarize_names(earlier_hosts)}, and none of its hosts has its state; "
+        "it starts without its data and its variables"
+    )
+    advice = "restore it from a backup with stead restore"
+    return [PlanLine("replace", subject, reason, is_removal=True, advice=advice)]

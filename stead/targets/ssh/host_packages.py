@@ -6,26 +6,35 @@ validates the plan with it. The first hosts keep the archives for those that joi
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Mapping, Sequence
 
 from hart.keys.format import parse_key
 from stead.apply.packages.build_machines import Archives
 from stead.environments import format_project_command
 from stead.hosts.host import HostConnection, map_concurrently
-from stead.hosts.operations import GetHeldPackages, ImportKey, Prune
-from stead.hosts.package_delivery import HOLDER_COUNT, deliver
+from stead.hosts.operations import GetHeldPackages, ImportKey, InstallRelease, Prune
+from stead.hosts.package_delivery import HOLDER_COUNT, deliver, describe_releases
 from stead.hosts.replies import HeldPackages
 from stead.targets.ssh.connections import Connections
 from steadlib.cli.live_line import show_still_running
+from steadlib.errors import NotFoundError
+
+
+def _trust(host: HostConnection, inventory: HeldPackages, keys: Sequence[str]) -> None:
+    for text in keys:
+        if f"{parse_key(text).key}.pub" not in inventory.keys:
+            host.call(ImportKey(text.encode()))
 
 
 class HostPackages:
     """The `OwnDepot` of a project. A host is named by its entry, such as `root@web1`."""
 
-    url = authority = ""
+    authority = ""
 
-    def __init__(self, connections: Connections) -> None:
-        self._connections = connections
+    def __init__(self, connections: Connections, url: str = "") -> None:
+        """`url` is that of a depot which gets a copy of each build, if the project has one."""
+        self._connections, self.url = connections, url
 
     def _list_holders(self) -> list[str]:
         return self._connections.usable[:HOLDER_COUNT]
@@ -42,14 +51,42 @@ class HostPackages:
 
     def list_missing(self, hosts_by_release: Mapping[str, Collection[str]]) -> list[str]:
         inventories = self._fetch_inventories(self._connections.usable)
+
+        def has_archive(entry: str, release: str) -> bool:
+            prefix = f"{release.replace('/', '-')}-"
+            return any(name.startswith(prefix) for name in inventories[entry].packages)
+
+        def lacks(entry: str, release: str) -> bool:
+            if release not in inventories[entry].installed:
+                return True
+            can_get_archive = any(has_archive(other, release) for other in inventories)
+            is_holder = entry in self._list_holders()
+            return is_holder and can_get_archive and not has_archive(entry, release)
+
         return [
             release
             for release, entries in hosts_by_release.items()
-            if any(
-                release not in inventories[entry].installed
-                for entry in self._list_receivers(entries)
-            )
+            if any(lacks(entry, release) for entry in self._list_receivers(entries))
         ]
+
+    def install_from_depot(self, release: str, keys: Sequence[str], hosts: Collection[str]) -> bool:
+        if not self.url:
+            return False
+        request = InstallRelease(release, self.url, os.environ.get("STEAD_TOKEN", ""))
+        inventories = self._fetch_inventories(self._list_receivers(hosts))
+
+        def install(entry: str) -> None:
+            host = self._connections.open_member(entry)
+            _trust(host, inventories[entry], keys)
+            host.say(f"installing {describe_releases([release])} from the depot")
+            host.call(request)
+
+        lacking = [entry for entry, item in inventories.items() if release not in item.installed]
+        try:
+            map_concurrently(lacking, install)
+        except NotFoundError:
+            return False
+        return True
 
     @show_still_running("the transfer of the packages")
     def store(
@@ -58,15 +95,9 @@ class HostPackages:
         connections = self._connections
         by_entry = self._fetch_inventories(self._list_receivers(hosts))
         inventories = {connections.open_member(entry): item for entry, item in by_entry.items()}
-        texts = {str(parse_key(text).key): text for text in keys}
-        signers = texts.keys() & {artifact.key for artifact in archives.artifacts}
-
-        def trust_signers(host: HostConnection) -> None:
-            for name in sorted(signers):
-                if f"{name}.pub" not in inventories[host].keys:
-                    host.call(ImportKey(texts[name].encode()))
-
-        map_concurrently(inventories, trust_signers)
+        signers = {artifact.key for artifact in archives.artifacts}
+        texts = [text for text in keys if str(parse_key(text).key) in signers]
+        map_concurrently(inventories, lambda host: _trust(host, inventories[host], texts))
         holders = [connections.open_member(key) for key in by_entry if key in self._list_holders()]
         advice = format_project_command("up --builder HOST", connections.fleet.environment)
         deliver(archives.agent, archives.artifacts, inventories, holders, advice)

@@ -35,6 +35,7 @@ from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetState, GetFleet
 from supervisor.fleet.planning_messages import CheckDepot
 from supervisor.model.messages.ring import JoinRing
@@ -80,6 +81,8 @@ class Setup:
     def plan_replacement(self) -> list[PlanLine]:
         """Return the step that confirms a new ring, if the fleet has had another one."""
         earlier, surveys = earlier_hosts.list_earlier_hosts(self.fleet), {}
+        if self.fleet.owner != FLEET_FILE:  # Its command line can replace the hosts of the file.
+            earlier = list(dict.fromkeys([*earlier, *self.connections.former_logins]))
         unlisted = [entry for entry in earlier if entry not in self.fleet.hosts]
         unused: set[str] = set()
         with Connections(self.fleet, former_entries=unlisted) as connections:

@@ -40,7 +40,7 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
     """
     connections, contact = setup.connections, setup.fleet.ssh_hosts[0]
     connections.try_each(connections.log_in, [contact])
-    if connections.failures:
+    if connections.usable != connections.entries:
         map_concurrently(connections.entries, connections.close_agent)
         return None
     if not is_dry_run:

@@ -25,9 +25,17 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ErrorCode, SteadError, StorageError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.messages import GetFleet
+from supervisor.model.backups.backup_state import (
+    CREDENTIALS_FILE,
+    HOST_KEY_FILE,
+    KEY_FILE,
+    SSH_KEY_FILE,
+)
 from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.messages.service import StopJob
 from supervisor.model.messages.supervisor import BeginShutdown
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import ServiceSpec
 
 # This deletes what builds on a host have left in the login user's state directory. Other people
@@ -39,13 +47,34 @@ chmod -R u+w "$state/stead/people"
 rm -rf --one-file-system "$state/stead/people"
 rmdir -p "$state/stead" 2>/dev/null || true
 """
-# These are the rendered files and the keys of certificates, which a supervisor writes again.
-DELETE_SECRETS_SCRIPT: Final = """
-for service in /hab/svc/*/; do
-    cd "$service" 2>/dev/null || continue
+BUNDLED_SERVICES: Final = (WEB_SERVER, NETWORK_SERVICE)
+# These are the rendered files, the keys of certificates and the access to `backup-to`, all of which
+# a supervisor writes again. The arguments name the services. Without any, it cleans all of them.
+DELETE_SECRETS_SCRIPT: Final = f"""
+[ $# -gt 0 ] || set -- $(ls /hab/svc 2>/dev/null)
+for service; do
+    if cd "/hab/service-data/$service" 2>/dev/null; then
+        rm -f {KEY_FILE} {CREDENTIALS_FILE} {SSH_KEY_FILE} || exit
+    fi
+    cd "/hab/svc/$service" 2>/dev/null || continue
     rm -rf --one-file-system config config_install files hooks run || exit
     [ -d data/certificates ] || continue
     find data/certificates -mindepth 2 -maxdepth 2 -name privkey.pem -delete || exit
+done
+"""
+# This deletes the named services' files, except for backups, and prints what it could not delete.
+DELETE_DATA_SCRIPT: Final = f"""
+for service; do
+    private=/hab/service-data/$service
+    [ ! -e "$private/{HOST_KEY_FILE}" ] || private=
+    for path in "/hab/svc/$service" "/hab/scratch/$service" $private; do
+        rm -rf --one-file-system "$path" 2>/dev/null || echo "$path"
+    done
+done
+"""
+LIST_BACKUPS_SCRIPT: Final = f"""
+for private in /hab/service-data/*; do
+    [ ! -e "$private/{HOST_KEY_FILE}" ] || echo "$private"
 done
 """
 # An empty file keeps the name of each key, so that the host can return only to the same ring.
@@ -188,6 +217,23 @@ def stop_clients(hosts: Collection[HostConnection], *, may_interrupt: bool) -> N
     with show_still_running("the teardown"):
         for names in stop_order(specs)[:-1]:
             map_concurrently(hosts, partial(stop, names))
+
+
+def delete_service_secrets(host: HostConnection, services: Collection[str]) -> None:
+    """Delete the rendered files of those of the services that a running host has unloaded."""
+    host.refresh_services()
+    if unloaded := sorted(set(services) - host.services.keys()):
+        host.ssh.run(DELETE_SECRETS_SCRIPT, *unloaded)
+
+
+def delete_service_data(host: HostConnection, services: Collection[str]) -> list[str]:
+    """Delete the files of services that do not run, and return the paths that remain."""
+    return host.ssh.run(DELETE_DATA_SCRIPT, *services).split()
+
+
+def list_service_backups(host: HostConnection) -> list[str]:
+    """Return the directories in which a host keeps its own backups."""
+    return host.ssh.run(LIST_BACKUPS_SCRIPT).split()
 
 
 def stop_hosts(

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from stead.files.project_directory import find_project
+from stead.hosts.fleet_operations import Uninstall
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.protocol import ABILITIES, Response
 from stead.project import snapshot, up
@@ -60,7 +61,7 @@ def test_host_with_missing_project_record_receives_it(ring):
         (operations.GetInventory(), snapshot.AGE_MAX_S + 1, []),
         (InstallFiles([]), 0, ["web2"]),
         (Forward("a new command", {}), 0, []),
-        (operations.Uninstall(), 0, []),
+        (Uninstall(), 0, []),
     ],
 )
 def test_cached_response_is_discarded_when_it_may_be_stale(operation, age_s, kept):

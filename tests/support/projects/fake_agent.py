@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stead.hosts import protocol
+from stead.hosts.fleet_operations import ListDataFiles
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, InstallFiles, ReadSnapshot
 from stead.hosts.program_services import TUNNEL_PACKAGE
@@ -123,7 +124,7 @@ class FakeAgent:
                     has_nft=True,
                     emptied_services=self.emptied_services,
                 )
-            case operations.ListDataFiles():
+            case ListDataFiles():
                 return self.data_files
             case InstallFiles():
                 self.archives += [path.rpartition("/")[2] for path in operation.paths]

@@ -3,8 +3,10 @@
 import pytest
 
 from hart.root import Root
-from stead.project.agent import cleanup, data_files
-from stead.project.agent_protocol.operations import DeleteSecrets, ListDataFiles
+from stead.agent import data_files
+from stead.hosts.fleet_operations import ListDataFiles
+from stead.project.agent import cleanup
+from stead.project.agent_protocol.operations import DeleteSecrets
 from supervisor.backups import data_directory
 from tests.support.packages.image_volumes import create_service, run_instance
 
@@ -14,7 +16,7 @@ def test_a_layer_is_listed_and_kept_only_if_it_has_data(tmp_path, monkeypatch, n
     root = Root(tmp_path)
     for module in (cleanup, data_directory, data_files):
         monkeypatch.setattr(module, "ROOT", root)
-    monkeypatch.setattr(data_files, "ensure_project_dir", lambda _: tmp_path)
+    monkeypatch.setattr(data_files, "get_private_dir", lambda *_: tmp_path)
     files = run_instance(create_service(root.service("shop")), {name: "text"})
     assert bool(data_files.list_data_files(ListDataFiles("shop"))) == is_data
     cleanup.delete_secrets(DeleteSecrets("shop", with_proxy=False))

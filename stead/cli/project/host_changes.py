@@ -1,0 +1,188 @@
+"""Accompany a project's deployment with what its new and leaving hosts need.
+
+The hosts are checked before the setup, so that a refusal leaves a new host untouched. If the ring
+cannot be asked yet, or has changed since, they are checked after it.
+
+An *entry* names a host, as in `root@web1`. The *earlier* hosts are those that stead.toml has had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from stead.apply.line_format import split_table
+from stead.apply.options import ApplyOptions
+from stead.apply.outdated_checkout import Clone
+from stead.cli.project.connecting import find_ring_name
+from stead.cli.project.data_checks import refuse_split_data
+from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
+from stead.cli.project.webhook import share_webhook
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_translation import Circumstances, translate
+from stead.hosts import running_jobs
+from stead.hosts.confirmation import confirm_plan
+from stead.hosts.host import HostConnection, map_concurrently
+from stead.hosts.login import Login
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.ring_state import RingState
+from stead.project_location import PROJECT_FILE
+from stead.targets.ssh import teardown
+from stead.targets.ssh.apply import open_target
+from stead.targets.ssh.connections import Connections
+from stead.targets.ssh.earlier_hosts import list_earlier_hosts
+from stead.targets.ssh.setup import Setup
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
+from steadlib.listing import summarize_names
+from supervisor.fleet.core.declaration import Declaration, DeclaredHost
+
+
+class HostChange:
+    """The hosts of one deployment. `departure` is None unless any of them leaves."""
+
+    def __init__(
+        self,
+        checkout: ProjectDirectory,
+        connections: Connections,
+        options: HostOptions,
+        *,
+        yes: bool,
+        force: bool,
+    ) -> None:
+        self._checkout, self._project = checkout, checkout.project
+        self._connections, self._options = connections, options
+        self._yes, self._force = yes, force
+        self._reviewed_hosts: dict[str, DeclaredHost] | None = None
+        self.departure: Departure | None = None
+
+    def prepare(self, options: ApplyOptions) -> None:
+        """Find the project's ring, and check a change of its hosts. Call this before the setup."""
+        connections = self._connections
+        connections.try_each(connections.log_in, is_quiet=True)
+        ring_name = find_ring_name(connections)
+        contact, declaration = self._find_declaration(connections.usable)
+        self._refuse_unreachable(declaration)
+        if not contact:
+            contact, declaration = self._find_declaration(self._list_earlier_hosts())
+        connections.fleet = replace(connections.fleet, name=connections.ring_name or ring_name)
+        if not contact:
+            if self._options.keeps_releases and not self._has_stopped_member():
+                self._require_running(declaration)
+            return
+        if declaration.hosts.keys() != set(connections.entries) or self._options.removed:
+            connections.contact = contact
+            self.review(connections.read_state(contact))
+            connections.contact = ""
+        if contact not in connections.entries:
+            self._join_ring_of(contact, options)
+
+    def review(self, state: RingState) -> None:
+        """Refuse what would split or lose data, and have a removal confirmed."""
+        project, connections = self._project, self._connections
+        if self._options.keeps_releases:
+            self._require_running(state.fleet.declaration)
+        if self._reviewed_hosts == state.fleet.declaration.hosts:
+            return
+        self._reviewed_hosts = state.fleet.declaration.hosts
+        self.departure = plan_departure(project, connections, state, self._options)
+        refuse_split_data(project, connections, state)
+        if self.departure is None:
+            return
+        unnamed = [entry for entry in self.departure.member_ids if not self._options.names(entry)]
+        if unnamed and self._options.keeps_releases and not self._force:
+            raise ConflictError(
+                PROJECT_FILE,
+                f"lacks {summarize_names(unnamed)}, on which {project.service} runs",
+                next="run git pull; or pass --force to remove that host too",
+            )
+        jobs = self._select_jobs(self.departure.reachable, state)
+        confirm_plan(self.departure.plan, yes=self._yes, notes=running_jobs.plan(jobs))
+
+    def end_jobs(self, plan: FleetPlan) -> None:
+        """Wait for the jobs that would lose their host or a server, or interrupt them."""
+        declaration = plan.state.fleet.declaration
+        entries = list(self.departure.reachable) if self.departure else []
+        servers = declaration.services.keys() - {self._project.service}
+        if any(line.subject.partition(".")[0] in servers for line in plan.list_lines()):
+            entries += self._connections.usable
+        teardown.end_jobs(self._select_jobs(entries, plan.state))
+
+    def finish(self, earlier: RingState) -> None:
+        """Complete the change after the deployment, which has begun with the `earlier` state."""
+        share_webhook(self._connections, earlier)
+        if self.departure is not None:
+            self._connections.release_hosts()  # Hosts are locked together, in their order.
+            self.departure.finish(self._connections)
+
+    def _find_declaration(self, entries: Iterable[str]) -> tuple[str, Declaration]:
+        """Return the first host that knows the project, or "", with the project's declaration."""
+        for entry in entries:
+            with suppress(SteadError):
+                if (state := self._connections.read_fleet(entry)).revision:
+                    return entry, state.declaration
+        return "", Declaration()
+
+    def _list_earlier_hosts(self) -> list[str]:
+        connections = self._connections
+        previous = [login.to_entry() for login in self._checkout.previous_hosts]
+        labels = {login.label for login in self._project.hosts}
+        entries = dict.fromkeys([*previous, *list_earlier_hosts(connections.fleet)])
+        earlier = [entry for entry in entries if Login.parse(entry).label not in labels]
+        connections.add_former_hosts(earlier)
+        connections.try_each(connections.log_in, earlier, is_quiet=True)
+        return earlier
+
+    def _has_stopped_member(self) -> bool:
+        """Return whether the setup may yet find the project, by starting or upgrading a host."""
+        return any(self._connections.survey(key).ring_keys for key in self._connections.usable)
+
+    def _refuse_unreachable(self, declaration: Declaration) -> None:
+        connections = self._connections
+        for entry in filter(connections.failures.__contains__, connections.entries):
+            error = connections.failures[entry]
+            if entry in declaration.hosts and isinstance(error, UnavailableError):
+                command = f"{self._project.format_command('host remove')} {Login.parse(entry)}"
+                error.next = "; ".join(filter(None, [error.next, f"if it is lost: {command}"]))
+            raise error
+
+    def _require_running(self, declaration: Declaration) -> None:
+        service, command = self._project.service, self._project.format_command("up")
+        advice = f"edit hosts in {PROJECT_FILE}, and run {command}"
+        if service not in declaration.services:
+            raise NotFoundError(service, "is not deployed", next=advice)
+        if not declaration.services[service].parse().should_run:
+            raise NotFoundError(service, "is down", next=advice)
+
+    def _join_ring_of(self, earlier_entry: str, options: ApplyOptions) -> None:
+        """Set the hosts up together with an earlier one, because only that knows the project."""
+        project = replace(self._project, hosts=(Login.parse(earlier_entry), *self._project.hosts))
+        circumstances = Circumstances(ring=self._connections.fleet.name)
+        with Connections(translate(project, self._checkout.path, circumstances)) as connections:
+            connections.command_title = self._connections.command_title
+            open_target(Setup(connections, assume_yes=self._yes), options, store_ring_key=None)
+            for error in connections.failures.values():
+                raise error
+
+    def _select_jobs(self, entries: Iterable[str], state: RingState) -> running_jobs.Scope:
+        hosts = map_concurrently(entries, self._connections.open_member)
+        map_concurrently(hosts, HostConnection.refresh_services)
+        services = list(state.fleet.declaration.services)
+        return running_jobs.Scope(dict.fromkeys(hosts, services), self._options.job_wait_s)
+
+
+def refuse_reverted_settings(clone: Clone, plan: FleetPlan) -> None:
+    """Refuse a plan that changes settings from a checkout which lacks the deployed commit."""
+    missing = clone.find_missing_revision(plan.state.fleet.history)
+    if missing is None or missing.checkout is None:
+        return
+    lines = [line for line in plan.list_lines() if not line.subject.startswith("host ")]
+    keys = {part.key for line in lines for change in line.changes for part in split_table(change)}
+    if keys:
+        raise ConflictError(
+            PROJECT_FILE,
+            f"would revert {summarize_names(sorted(keys))}, because your checkout does not "
+            f"include commit {missing.checkout}, deployed by {missing.checkout.by}",
+            next="run git pull; or pass --force to apply the file as it is",
+        )
