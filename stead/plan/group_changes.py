@@ -26,6 +26,7 @@ with `is_removal` needs the user's confirmation, even if it deletes nothing.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 from typing import Any
 
 from msgspec import Struct
@@ -60,9 +61,9 @@ from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.site_access import RESTRICTIONS, get_rules
 from supervisor.model.spec.spec import ReconcileAction, reconcile
 
-# The verb and the reason of the line for a spec, by what the new spec does to a running service.
 IN_TURNS: Final = "the hosts take turns"
 AT_ONCE: Final = "all hosts update at once"
+# The verb and the reason of the line for a spec, by what the new spec does to a running service.
 SPEC_LINES = {
     ReconcileAction.REPLACE: ("restart", "its settings differ; the hosts take turns"),
     ReconcileAction.START: ("start", "its desired state is up"),

@@ -3,7 +3,7 @@
 The caller surveys the hosts, has the plan confirmed, and applies its file without them, which moves
 the services away. `finish` then deals with the hosts themselves:
 
-- A *shared* host, which something else uses, keeps running. It loses only the owner's rendered files.
+- A *shared* host, which something else uses, keeps running, without the owner's rendered files.
 - Any other host is stopped, loses all secrets, and is expelled from the ring.
 
 A host is named by its *entry*, such as `root@web1`, and in the ring by its member ID.
