@@ -22,6 +22,7 @@ from stead.apply.options import ApplyOptions
 from stead.apply.progress_log import ProgressLog
 from stead.apply.project_backups import end_project_backups
 from stead.apply.restoring import run_restore
+from stead.apply.revision_wait import await_revision
 from stead.apply.secret_requests import SecretRunner
 from stead.apply.service_adoption import take_over
 from stead.apply.site_rules import change_proxy_settings, change_rules
@@ -37,7 +38,7 @@ from supervisor.client.login_name import get_login_name
 from supervisor.client.sealing import fetch_named_readers, seal_value
 from supervisor.fleet.core.apply_outcome import judge
 from supervisor.fleet.core.owners import describe_revision
-from supervisor.fleet.messages import AwaitFleet, FleetStatus, GetFleet, PublishFleet
+from supervisor.fleet.messages import FleetStatus, GetFleet, PublishFleet
 from supervisor.model.messages.file import UploadFile
 from supervisor.model.messages.host_file import RestoreDocument
 lazy from supervisor.ring.lock.replacement import replace_operators
@@ -184,7 +185,8 @@ class Executor:
             self._target.logins.release_hosts()
         match step:
             case plan_steps.AwaitHosts():
-                self._ring.send(AwaitFleet(revision=self.revision, wait_s=step.wait_s))
+                since = self._plan.state.facts.now
+                await_revision(self._ring, self.revision, step.wait_s, since=since)
             case plan_steps.RefuseRolledBackGroups():
                 subject = describe_revision(self._ring.owner, self.revision)
                 if error := judge(subject, list(step.findings), lasted_s=0).build_error(0):

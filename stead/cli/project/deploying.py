@@ -22,6 +22,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import translate_for_ring
+from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
@@ -106,6 +107,7 @@ def deploy(
         connections.fleet = target.machines.fleet = fleet
         _apply_with_required_values(checkout, target, fleet, options, state)
         checkout.save()
+        watch_first_starts(project, connections, target.ring, state)
         change.finish(state)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))

@@ -13,8 +13,8 @@ from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.base import clock
 from supervisor.fleet.core.project_history import Entry
-from supervisor.fleet.messages import AwaitFleet
 from supervisor.fleet.project_messages import GetProjectHistory, RollBackProject
+lazy from stead.apply.revision_wait import await_revision
 lazy from stead.cli.project import connecting
 
 
@@ -79,7 +79,8 @@ def run_rollback(environment: str, number: int | None, *, as_json: bool) -> None
             number=number,
         )
         result = opened.ring.send(request)
-        opened.ring.send(AwaitFleet(revision=result.revision, wait_s=FLEET_WAIT_S))
+        since = opened.state.facts.now
+        await_revision(opened.ring, result.revision, FLEET_WAIT_S, since=since, is_rollback=True)
     text = f"{checkout.project.service} is running {format_short_release(result.release)}"
     if result.commit:
         text += f" (commit {result.commit})"

@@ -17,6 +17,7 @@ from typing import Any
 from msgspec import Struct
 
 from hart.config.secret_names import is_secret
+from stead.apply.revision_wait import await_revision
 from stead.apply.ring import Ring
 from stead.clones import get_deployer_name
 from stead.files import variables
@@ -29,7 +30,6 @@ from steadlib.cli import questions
 from steadlib.errors import ConfigError, ConflictError, InputError, SteadError, UsageError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.client.sealing import Readers, fetch_named_readers, seal_value
-from supervisor.fleet.messages import AwaitFleet
 from supervisor.fleet.project_messages import SetVariables
 from supervisor.fleet.secrets.messages import CompareFleetSecrets, StoreFleetSecret, hash_value
 from supervisor.fleet.secrets.rules import list_entitled_hosts
@@ -95,7 +95,7 @@ class VariableStore:
             self._delete_unused(added.values())
             raise
         if revision:
-            self._ring.send(AwaitFleet(revision=revision, wait_s=FLEET_WAIT_S))
+            await_revision(self._ring, revision, FLEET_WAIT_S, since=self._state.facts.now)
 
     def _submit(self, body: bytes, unset: tuple[str, ...]) -> int:
         """Return the revision that has the change, or 0 if the project is not declared."""

@@ -39,6 +39,14 @@ class GetLogs(Request[None], tag="logs"):
         return from_plain(value, list[StreamedLine], thing="a part of the log")
 
 
+class GetFailedOutput(Request[list[str]], tag="failed output"):
+    """Return the last lines of a service's last failed start, with secrets redacted for anybody."""
+
+    required_role = OperatorRole.VIEW
+    name: str
+    since: float  # A Unix time. Earlier output belongs to another failure.
+
+
 class GetJournal(Request[None], tag="journal"):
     """Stream the journal, in which the supervisor records its decisions and their reasons."""
 

@@ -48,7 +48,7 @@ def test_failed_first_deployment_is_repairable_and_rollout_continues_after_ctrl_
     )
     failure = ann.stead("set", "TLS=on", code=Exit.SERVICE_FAILED)
     assert "the schema is missing" in failure
-    assert "TLS is not enabled" not in failure
+    assert "TLS is not enabled" not in failure[failure.index("error: ") :]
     assert "rolling back" not in failure
     ann.stead("set", "SCHEMA=1")
     ann.stead("up")

@@ -105,7 +105,7 @@ def check_failures_roll_back(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     )
     output = ann.stead("up", code=Exit.SERVICE_FAILED)
     error = output[output.index("error: ") :]
-    assert output.count("no such table: greetings") == output.count("exited with code") == 1
+    assert error.count("no such table: greetings") == error.count("exited with code") == 1
     assert "| reading the settings" in error
     assert "is still serving on 2 of 2 hosts" in error
     assert "has already been rolled back" in ann.stead("rollback", code=Exit.CONFLICT)
