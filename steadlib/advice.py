@@ -34,6 +34,8 @@ PROJECT_PHRASES: Final = (
     ),
     (r"; or to deploy without them, add --rebuild SERVICE", ""),
     (r"and use --rebuild SERVICE", "and run stead up"),
+    (r"give it a role with one host", "use one host"),
+    (r'set shared-data = "/MOUNT/POINT" if its hosts share storage such as NFS, or ', ""),
     (r"name one that can, as in builder = \S+ in \[fleet\]", "stead up --builder USER@HOST"),
     (
         r"start the host, which then converges by itself, or remove it from the file",

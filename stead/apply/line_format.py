@@ -43,6 +43,7 @@ def add_environment(line: PlanLine) -> PlanLine:
     rewrite = hint_rewriters.messages
     return replace(
         line,
+        shown_subject=rewrite(line.shown_subject),
         reason=rewrite(line.reason),
         shown_reason=line.shown_reason and rewrite(line.shown_reason),
         advice=rewrite(line.advice),

@@ -99,7 +99,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True):
         accepted: The omissions of generated plans that the user accepts.
         choice: How a project's plan is generated.
         pinned: The releases to use instead of those of the sources, by service.
-        depot_url: The depot that gets a copy of each build of a project.
+        depot_url: The depot to which a project uploads its builds.
         removed_keys: The deployer keys to forget, with their builds.
     """
 

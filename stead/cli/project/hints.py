@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from stead.environments import PRODUCTION
@@ -11,14 +11,14 @@ from steadlib.advice import adapt_for_project
 from steadlib.cli.console import hint_rewriters
 
 
-def build_adapter(project: Project) -> Callable[[str], str]:
+def build_adapter(project: Project, former_entries: Iterable[str] = ()) -> Callable[[str], str]:
     environment = "" if project.environment == PRODUCTION else project.environment
-    entries = [login.to_entry() for login in project.hosts]
+    entries = [*(login.to_entry() for login in project.hosts), *former_entries]
     return partial(
         adapt_for_project, service=project.service, environment=environment, entries=entries
     )
 
 
-def advise_for_project(project: Project) -> None:
+def advise_for_project(project: Project, former_entries: Iterable[str] = ()) -> None:
     """Adapt all later messages and errors. Data, such as a log or a variable, stays as it is."""
-    hint_rewriters.messages = build_adapter(project)
+    hint_rewriters.messages = build_adapter(project, former_entries)

@@ -18,6 +18,7 @@ from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone
 from stead.cli.project.connecting import find_ring_name
 from stead.cli.project.data_checks import refuse_split_data
+from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
 from stead.cli.project.webhook import share_webhook
 from stead.files.project_directory import ProjectDirectory
@@ -32,7 +33,7 @@ from stead.project_location import PROJECT_FILE
 from stead.targets.ssh import teardown
 from stead.targets.ssh.apply import open_target
 from stead.targets.ssh.connections import Connections
-from stead.targets.ssh.earlier_hosts import list_earlier_hosts
+from stead.targets.ssh.earlier_hosts import list_earlier_hosts, list_known_hosts
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
@@ -66,6 +67,7 @@ class HostChange:
         self._refuse_unreachable(declaration)
         if not contact:
             contact, declaration = self._find_declaration(self._list_earlier_hosts())
+        advise_for_project(self._project, [*declaration.hosts, *connections.former_logins])
         connections.fleet = replace(connections.fleet, name=connections.ring_name or ring_name)
         if not contact:
             if self._options.keeps_releases and not self._has_stopped_member():
@@ -90,13 +92,7 @@ class HostChange:
         refuse_split_data(project, connections, state)
         if self.departure is None:
             return
-        unnamed = [entry for entry in self.departure.member_ids if not self._options.names(entry)]
-        if unnamed and self._options.keeps_releases and not self._force:
-            raise ConflictError(
-                PROJECT_FILE,
-                f"lacks {summarize_names(unnamed)}, on which {project.service} runs",
-                next="run git pull; or pass --force to remove that host too",
-            )
+        self._refuse_outdated_file(self.departure)
         jobs = self._select_jobs(self.departure.reachable, state)
         confirm_plan(self.departure.plan, yes=self._yes, notes=running_jobs.plan(jobs))
 
@@ -115,6 +111,21 @@ class HostChange:
         if self.departure is not None:
             self._connections.release_hosts()  # Hosts are locked together, in their order.
             self.departure.finish(self._connections)
+
+    def _refuse_outdated_file(self, departure: Departure) -> None:
+        """Refuse to remove a host that the user has not asked for, and may not know of."""
+        intended = set(self._options.removed)
+        if not self._options.keeps_releases:
+            intended.update(self._checkout.previous_hosts)
+            intended.update(map(Login.parse, list_known_hosts(self._connections.fleet)))
+        labels = {login.label for login in intended}
+        others = [entry for entry in departure.member_ids if Login.parse(entry).label not in labels]
+        if others and not self._force:
+            raise ConflictError(
+                PROJECT_FILE,
+                f"lacks {summarize_names(others)}, on which {self._project.service} runs",
+                next="run git pull; or, to remove what the file lacks, pass --force",
+            )
 
     def _find_declaration(self, entries: Iterable[str]) -> tuple[str, Declaration]:
         """Return the first host that knows the project, or "", with the project's declaration."""

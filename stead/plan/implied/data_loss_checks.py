@@ -22,6 +22,7 @@ from stead.plan.shared_data import choose_share, find_declared_share
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import list_restricted_domains
 from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.spec.spec import Topology
 
 
@@ -64,6 +65,8 @@ def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
             alternative = "set disposable-data = true if it is only a cache"
         elif not paths and not _is_growing(inputs, name):
             continue  # Files that the package does not declare may only be a cache.
+        elif not paths and fleet.owner != FLEET_FILE:
+            continue  # A project's command has found no files on the hosts.
         elif not any(map(SQLITE_FILE.search, paths)):
             alternative = (
                 'set shared-data = "/MOUNT/POINT" if its hosts share storage such as NFS, or '

@@ -242,7 +242,7 @@ class Connections(ExitStack):
     def introduce(self, entry: str) -> str:
         """Return a host's name with its entry, for a plan in which the user must recognize both."""
         name = self._sessions[entry].shown_name
-        return name if name == entry.rpartition("@")[2] else f"{name} ({entry})"
+        return name if name == entry.rpartition("@")[2] else f"{name} ({entry.removeprefix('@')})"
 
     def read_state(self, entry: str) -> RingState:
         """Return the state of the ring, as one host sees it."""

@@ -57,10 +57,22 @@ def _locate_record(fleet: FleetFile) -> Path:
 
 def list_earlier_hosts(fleet: FleetFile) -> list[str]:
     """Return the hosts of this machine's last apply, and those that the file has dropped last."""
-    recorded = []
-    with suppress(OSError):
-        recorded = _locate_record(fleet).read_text().split()
-    return list(dict.fromkeys([*recorded, *_list_dropped_hosts(fleet)]))
+    return list(dict.fromkeys([*_list_recorded_hosts(fleet), *_list_dropped_hosts(fleet)]))
+
+
+def list_known_hosts(fleet: FleetFile) -> set[str]:
+    """Return the hosts that this clone has ever listed. Another one was added by somebody else."""
+    versions = clones.read_versions(fleet.directory, fleet.path.name, since=0)
+    return set(_list_recorded_hosts(fleet)).union(
+        *(_read_ssh_hosts(fleet, text) for text in versions)
+    )
+
+
+def _list_recorded_hosts(fleet: FleetFile) -> list[str]:
+    try:
+        return _locate_record(fleet).read_text().split()
+    except OSError:
+        return []
 
 
 def _list_dropped_hosts(fleet: FleetFile) -> list[str]:

@@ -1,19 +1,21 @@
 """Keep a project's packages on its own hosts, which spares a small host the memory of a depot.
 
 A release is installed before the revision, on the hosts of its service and on the *contact*, which
-validates the plan with it. The first hosts keep the archives for those that join later.
+validates the plan with it. The first hosts keep the archives for those that join later, unless
+the project names a depot: then that keeps them, and the hosts install from it.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping, Sequence
+from pathlib import PurePosixPath
 
 from hart.keys.format import parse_key
 from stead.apply.packages.build_machines import Archives
 from stead.environments import format_project_command
 from stead.hosts.host import HostConnection, map_concurrently
-from stead.hosts.operations import GetHeldPackages, ImportKey, InstallRelease, Prune
+from stead.hosts.operations import GetHeldPackages, ImportKey, InstallRelease, MarkSent, Prune
 from stead.hosts.package_delivery import HOLDER_COUNT, deliver, describe_releases
 from stead.hosts.replies import HeldPackages
 from stead.targets.ssh.connections import Connections
@@ -33,11 +35,11 @@ class HostPackages:
     authority = ""
 
     def __init__(self, connections: Connections, url: str = "") -> None:
-        """`url` is that of a depot which gets a copy of each build, if the project has one."""
+        """`url` is that of the depot to which the builder uploads, if the project has one."""
         self._connections, self.url = connections, url
 
     def _list_holders(self) -> list[str]:
-        return self._connections.usable[:HOLDER_COUNT]
+        return [] if self.url else self._connections.usable[:HOLDER_COUNT]
 
     def _list_receivers(self, entries: Collection[str]) -> list[str]:
         wanted = {*entries, self._connections.contact}
@@ -93,6 +95,12 @@ class HostPackages:
         self, archives: Archives, keys: Sequence[str], hosts: Collection[str], channel: str = ""
     ) -> None:
         connections = self._connections
+        if self.url:
+            marks = MarkSent([PurePosixPath(item.path).name for item in archives.artifacts])
+            receivers = map(connections.open_member, self._list_receivers(hosts))
+            map_concurrently(receivers, lambda host: host.call(marks))
+            if self.install_from_depot(archives.artifacts[-1].ident, keys, hosts):
+                return
         by_entry = self._fetch_inventories(self._list_receivers(hosts))
         inventories = {connections.open_member(entry): item for entry, item in by_entry.items()}
         signers = {artifact.key for artifact in archives.artifacts}

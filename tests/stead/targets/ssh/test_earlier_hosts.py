@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from stead.apply.confirmation import confirm
 from stead.apply.executor import Executor
 from stead.clones import run_git
+from stead.files import project_file
 from stead.files.fleet_file import parse_fleet_file
+from stead.files.project_translation import Circumstances, translate
 from stead.plan.plan_steps import PublishRevision
 from stead.plan.ring_state import RingState
 from stead.targets.ssh import apply, earlier_hosts, setup
@@ -40,9 +42,9 @@ def write(tmp_path, monkeypatch):
     return write
 
 
-def commit(directory):
+def commit(directory, file="fleet.toml"):
     identity = ("-c", "user.name=ann", "-c", "user.email=ann@example.org")
-    for arguments in (["init"], ["add", "fleet.toml"], [*identity, "commit", "-m", "edit"]):
+    for arguments in (["init"], ["add", file], [*identity, "commit", "-m", "edit"]):
         assert run_git(directory, *arguments).ok
 
 
@@ -136,3 +138,24 @@ def test_a_host_that_was_only_set_up_has_no_ring_to_replace(
     monkeypatch.setattr(setup, "Connections", lambda *_, **__: connections)
 
     assert bool(setup.Setup(connections, assume_yes=False).plan_replacement()) == is_replaced
+
+
+def write_project(directory, host):
+    (directory / "stead.toml").write_text(text := f'name = "shop"\nhosts = ["{host}"]\n')
+    return translate(project_file.parse(text, "production"), directory, Circumstances(ring="shop"))
+
+
+def test_git_knows_the_hosts_that_a_project_had(write, tmp_path):
+    write_project(tmp_path, "old")
+    commit(tmp_path, "stead.toml")
+    replaced = write_project(tmp_path, "me@new")
+    assert earlier_hosts.list_earlier_hosts(replaced) == ["@old"]
+    assert earlier_hosts.list_known_hosts(replaced) == {"@old"}
+
+
+def test_a_project_replaces_only_a_host_that_no_longer_runs_it(write, tmp_path):
+    project, running = write_project(tmp_path, "new"), survey(**RUNNING | {"services": "shop"})
+    with pytest.raises(ConflictError):
+        earlier_hosts.plan_replacement(project, ["@old"], {"@old": running})
+    (line,) = earlier_hosts.plan_replacement(project, ["@old"], {"@old": survey(**RUNNING)})
+    assert line.is_removal
