@@ -57,6 +57,9 @@ class HostStore(OwnDepot, Protocol):
     def list_missing(self, hosts_by_release: Mapping[str, Collection[str]]) -> list[str]:
         """Return the releases that one of their hosts lacks."""
 
+    def find_installation(self, release: str) -> Agent | None:
+        """Return a host that has installed a release, whether or not it has the archive."""
+
     def install_from_depot(self, release: str, keys: Sequence[str], hosts: Collection[str]) -> bool:
         """Install a release from the depot at `url`, if there is one, and return the success."""
 

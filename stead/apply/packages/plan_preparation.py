@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from stead.apply.packages import converted_servers
+from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.building import BuildJob
 from stead.files.fleet_file import FleetFile
 from stead.files.plan_source import parse_plan
@@ -68,7 +69,11 @@ def _find_plan_lines(
 
 
 def _list_packages(job: BuildJob, release: str) -> list[IncludedPackage]:
-    if (copy := job.machines.find_copy(release, list(job.hosts))) is None:
+    store = job.machines.own_depot
+    agent = store.find_installation(release) if isinstance(store, HostStore) else None
+    if agent is None and (copy := job.machines.find_copy(release, list(job.hosts))) is not None:
+        agent = copy.agent
+    if agent is None:
         raise NotFoundError(
             f"release {release}",
             "is on no host that this command logs in to, so its runtimes cannot be checked",
@@ -76,7 +81,7 @@ def _list_packages(job: BuildJob, release: str) -> list[IncludedPackage]:
         )
     plan = job.fleet.plans[job.service]
     with_conda = not plan.is_shipped and find_conda_lock(plan.directory) is not None
-    return copy.agent.call(ListIncludedPackages([release], with_conda))
+    return agent.call(ListIncludedPackages([release], with_conda))
 
 
 def _check_packages(

@@ -71,6 +71,11 @@ class HostPackages:
             if any(lacks(entry, release) for entry in self._list_receivers(entries))
         ]
 
+    def find_installation(self, release: str) -> HostConnection | None:
+        inventories = self._fetch_inventories(self._connections.usable)
+        entries = (entry for entry, item in inventories.items() if release in item.installed)
+        return next(map(self._connections.open_member, entries), None)
+
     def install_from_depot(self, release: str, keys: Sequence[str], hosts: Collection[str]) -> bool:
         if not self.url:
             return False

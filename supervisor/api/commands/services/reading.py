@@ -112,12 +112,9 @@ async def get_failed_output(host: Host, request: GetFailedOutput, _: ProgressCal
     if (service := host.services.get(request.name)) is None:
         return []  # Its secrets are unknown.
     query = LogQuery(hook=FAILED_LOG_NAME, since=request.since)
-
-    def read_lines() -> list[LogLine]:
-        logs, _available = find_logs(host.root.service(service.name) / "logs", query)
-        return [line for block in LogReader(logs, query).blocks() for line in block.lines]
-
-    lines = await run_in_thread(read_lines, name="reading logs", nice=0)
+    logs, _available = find_logs(host.root.service(service.name) / "logs", query)
+    # This log is small, so it needs no thread.
+    lines = [line for block in LogReader(logs, query).blocks() for line in block.lines]
     raw_lines = map(make_line_redactor(service), lines)
     texts = (strip_timestamp(raw).decode(errors="replace").rstrip() for raw in raw_lines)
     output = [text for text in texts if text and not text.startswith(("# ", WITHHELD_NOTICE))]
