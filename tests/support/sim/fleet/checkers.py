@@ -68,6 +68,10 @@ class Rule(StrEnum):
     WHOLE_FLEET = "whole fleet"
     OUTCOME = "outcome"
     ONLY_THE_PLAN = "only the plan"
+    OTHER_OWNERS = "other owners"
+    SHARED_NEEDS = "shared needs"
+    CLOSED_SITE = "closed site"
+    CONFLICTS = "conflicts"
 
 
 class ViolationError(AssertionError):

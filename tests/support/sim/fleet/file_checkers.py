@@ -65,7 +65,7 @@ class WholeChangeChecker:
 def iter_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
     """Yield how a fleet differs from a file that has been applied successfully."""
     for name in SERVICES:
-        yield from _compare_service(fleet, file, name, file.list_hosts(name))
+        yield from compare_service(fleet, file, name, file.list_hosts(name))
         if name in file.services:
             yield from _compare_access(fleet, file, file.services[name])
     yield from compare_keys(fleet, file.origin_keys)
@@ -89,7 +89,7 @@ def iter_differences_after_failure(fleet: Fleet, old: FleetFile, new: FleetFile)
         is_started = before and after and before.mode == "down" and after.mode != "down"
         is_addition = before is None or (is_started and before.group == after.group)
         hosts = old.list_hosts(name) | new.list_hosts(name)
-        yield from _compare_service(fleet, new if is_addition else old, name, hosts)
+        yield from compare_service(fleet, new if is_addition else old, name, hosts)
 
 
 def iter_immediate_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
@@ -100,10 +100,10 @@ def iter_immediate_differences(fleet: Fleet, file: FleetFile) -> Iterator[str]:
     for name in SERVICES:
         is_stopped = name in file.services and file.services[name].mode == "down"
         hosts = file.list_hosts(name)
-        yield from _compare_service(fleet, file, name, hosts, with_table=not is_stopped)
+        yield from compare_service(fleet, file, name, hosts, with_table=not is_stopped)
 
 
-def _compare_service(
+def compare_service(
     fleet: Fleet, file: FleetFile, name: str, hosts: set[str], *, with_table: bool = True
 ) -> Iterator[str]:
     for host in fleet.hosts:
