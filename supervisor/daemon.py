@@ -69,6 +69,7 @@ from supervisor.model.secrets import sealed
 from supervisor.model.secrets.reader import Secrets
 from supervisor.model.secrets.sources import Sources
 from supervisor.model.settings import Settings, get_own_version
+from supervisor.model.site_access import SiteRestrictions
 from supervisor.model.storage.kept_configs import read_kept
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.timeline.core.entry import EntryCode, EntryKind
@@ -220,6 +221,7 @@ class OfflineContext(Struct, frozen=True, kw_only=True):
     environ: Mapping[str, str]
     journal: Journal
     replacements: Replacements = Replacements()
+    site_restrictions: SiteRestrictions = SiteRestrictions()
 
 
 def load_offline_context(

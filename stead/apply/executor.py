@@ -69,7 +69,7 @@ class Executor:
             with self._log.running(*step.lines):
                 self._restore_files(step)
         elif isinstance(step, plan_steps.ChangeProxySettings):
-            change_proxy_settings(self._ring, step.table)
+            change_proxy_settings(self._ring, step.table, waits=step.waits)
         elif isinstance(step, LoginStep):
             assert self._target.logins is not None
             self._target.logins.run(step)

@@ -17,7 +17,7 @@ def change_rules(ring: Ring, rules: Mapping[str, Mapping[str, str]]) -> None:
     change_proxy_settings(ring, {"sites": rules})
 
 
-def change_proxy_settings(ring: Ring, table: Mapping[str, object]) -> None:
-    """Merge a table into the proxy's configuration, and wait until the proxies use it."""
-    body = dumps(table).encode()
-    ring.send(ApplyConfig(group=PROXY_GROUP, body=body, by=get_login_name(), wait_s=FLEET_WAIT_S))
+def change_proxy_settings(ring: Ring, table: Mapping[str, object], *, waits: bool = True) -> None:
+    """Merge a table into the proxy's configuration. `waits` waits until the proxies use it."""
+    body, wait_s = dumps(table).encode(), FLEET_WAIT_S if waits else 0
+    ring.send(ApplyConfig(group=PROXY_GROUP, body=body, by=get_login_name(), wait_s=wait_s))

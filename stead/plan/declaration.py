@@ -140,6 +140,7 @@ def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:
             checks_home_page=item.site.checks_home_page,
             is_restricted=item.site.is_restricted,
             has_password=is_project and bool(item.site.requires_password),
+            allowed_networks=tuple(item.site.allowed_networks) if is_project else (),
         )
         for name, item in sorted(fleet.services.items())
     }

@@ -54,6 +54,7 @@ class ChangeProxySettings(Struct, frozen=True, kw_only=True):
 
     lines: tuple[PlanLine, ...]
     table: dict[str, object]
+    waits: bool = True  # Whether the next step needs every proxy to have the keys.
 
 
 class StoreSecrets(Struct, frozen=True, kw_only=True):

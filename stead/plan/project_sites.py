@@ -3,7 +3,9 @@
 A rollout of the proxy returns its whole configuration after a failure, so a project's change has no
 step for it. The command merges the project's own keys into that configuration instead:
 
-- A restriction is added before the revision, so the site is never open.
+- A restriction is added before the revision. The hosts enforce it at once, and also take it from
+  the declaration (supervisor/fleet/site_restrictions.py). The command thus waits for no proxy, and
+  leaves the key to a later apply while the fleet file is changing the configuration.
 - A restriction is removed or widened only after the change has succeeded, because a release that
   is rolled back may depend on it. The redirect to a new canonical domain waits for that too.
 """
@@ -22,8 +24,9 @@ from stead.plan.plan_steps import ChangeProxySettings
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.proxy_sharing import list_declared_restrictions
 from supervisor.model.reverse_proxy import PROXY_GROUP
-from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, RESTRICTIONS
+from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, RESTRICTIONS, is_stricter
 
 CANONICAL_KEY: Final = "canonical-domain"
 UNSET_RULES: Final[Mapping[str, object]] = {CANONICAL_KEY: "", NETWORKS_KEY: [], PASSWORD_KEY: ""}
@@ -39,7 +42,8 @@ def plan_proxy_settings(
     config = read_config(state.get_group(PROXY_GROUP))
     first: dict[KeyPath, object] = {}
     last: dict[KeyPath, object] = {}
-    for path, value in _list_wanted_values(fleet).items():
+    wanted = _list_wanted_values(fleet)
+    for path, value in wanted.items():
         stored = get_path(config, path)
         if (value or None) == (stored or None):
             continue
@@ -49,9 +53,28 @@ def plan_proxy_settings(
             first[path] = value
         elif first.get(path) != value:
             last[path] = value
-    if first or last:
+    kept = _list_unstored_restrictions(fleet, state, config)
+    # After its success, the change removes them like those that were stored all along.
+    last |= {path: wanted[path] for path in kept if path in wanted}
+    has_only_restrictions = all(path[-1] in RESTRICTIONS for path in first)
+    if kept or last or not has_only_restrictions:
         require_settled_proxy(state)
-    return _build_steps(first), _build_steps(last)
+    elif state.fleet.is_proxy_changing:
+        return [], []
+    return _build_steps(first | kept, waits=not has_only_restrictions), _build_steps(last)
+
+
+def _list_unstored_restrictions(
+    fleet: CompletedFleet, state: RingState, config: Mapping[str, object]
+) -> dict[KeyPath, object]:
+    """Return the restrictions that the file gives up, and that only the ring's declaration has."""
+    kept: dict[KeyPath, object] = {}
+    for restriction in list_declared_restrictions(state.fleet.declaration):
+        path = ("sites", restriction.service, restriction.key)
+        is_unstored = is_stricter(restriction, get_path(config, path))
+        if is_unstored and is_stricter(restriction, fleet.proxy_settings.get(path)):
+            kept[path] = restriction.value
+    return kept
 
 
 def require_settled_proxy(state: RingState) -> None:
@@ -77,12 +100,14 @@ def _may_precede(path: KeyPath, stored: object, value: object) -> bool:
     return bool(value) and path[-1] != CANONICAL_KEY
 
 
-def _build_steps(values: Mapping[KeyPath, object]) -> list[ChangeProxySettings]:
+def _build_steps(
+    values: Mapping[KeyPath, object], *, waits: bool = True
+) -> list[ChangeProxySettings]:
     if not values:
         return []
     lines = tuple(_describe(path, value) for path, value in values.items())
     table = merge(*(nest(path, value) for path, value in values.items()))
-    return [ChangeProxySettings(lines=lines, table=table)]
+    return [ChangeProxySettings(lines=lines, table=table, waits=waits)]
 
 
 def _describe(path: KeyPath, value: object) -> PlanLine:

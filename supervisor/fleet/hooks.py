@@ -36,6 +36,7 @@ from supervisor.fleet.secrets.facts import find_stored_name
 from supervisor.fleet.secrets.login_rollback_guard import iter_diverging_secrets
 from supervisor.fleet.secrets.reader_follower import ReaderFollower
 from supervisor.fleet.service_replacements import DeclaredReplacements
+from supervisor.fleet.site_restrictions import DeclaredRestrictions
 
 
 class FleetHooks(FeatureHooks):
@@ -44,6 +45,7 @@ class FleetHooks(FeatureHooks):
         host.lifecycle.use_roles(convergers)
         host.rollouts.use_declared(convergers.declared)
         host.use_replacements(DeclaredReplacements(host, convergers.memories))
+        host.use_site_restrictions(DeclaredRestrictions(host))
         host.firewall.reserve_for_members(partial(read_member_ports, host))
         keeper = DataKeeper(host)
         host.use_data_guard(keeper)

@@ -41,7 +41,7 @@ from supervisor.health.success_cache import Successes
 from supervisor.model import reverse_proxy
 from supervisor.model.groups.config import hash_text
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, WEB_SERVER
-from supervisor.model.site_access import NO_PASSWORD_YET, PASSWORD_KEY, get_rules
+from supervisor.model.site_access import NO_PASSWORD_YET, PASSWORD_KEY, add_restrictions, get_rules
 from supervisor.service import site_probe
 from supervisor.service.instance import Service
 
@@ -189,7 +189,8 @@ class SiteChecks:
 
 def _describe_rules(service: str, proxy: Service) -> Iterator[Finding]:
     """Yield a notice for each rule that keeps all visitors out on purpose."""
-    rules = get_rules(proxy.run.cfg or {}, service)
+    required = proxy.host.site_restrictions.list_required()
+    rules = get_rules(add_restrictions(proxy.run.cfg or {}, required), service)
     if rules.get(PASSWORD_KEY) == NO_PASSWORD_YET:
         advice = f"stead password --service {service}"
         yield Finding(Kind.NOTICE, "its site has no password yet", "", advice)

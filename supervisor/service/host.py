@@ -22,6 +22,7 @@ from supervisor.model.groups.files import RingFiles
 from supervisor.model.groups.replacements import Replacements
 from supervisor.model.lifecycle.traffic import Traffic
 from supervisor.model.settings import Settings
+from supervisor.model.site_access import SiteRestrictions
 from supervisor.model.storage.spec_store import SpecDir
 from supervisor.model.timeline.core.own_entries import OwnEntries
 from supervisor.ring.member import Ring
@@ -37,6 +38,7 @@ class HostState(Struct):
     traffic: Traffic = Traffic.ALL  # The requests that this host's services should receive.
     shutdown_reason: str = ""  # The reason why all services are being stopped, or "".
     replacements: Replacements = Replacements()  # The services that take the place of others.
+    site_restrictions: SiteRestrictions = SiteRestrictions()
 
 
 @dataclass(kw_only=True)
@@ -86,6 +88,10 @@ class HostResources:
         return self.state.replacements
 
     @property
+    def site_restrictions(self) -> SiteRestrictions:
+        return self.state.site_restrictions
+
+    @property
     def traffic(self) -> Traffic:
         """The requests that the services of this host receive."""
         return self.state.traffic
@@ -114,6 +120,9 @@ class HostResources:
 
     def use_replacements(self, replacements: Replacements) -> None:
         self.state.replacements = replacements
+
+    def use_site_restrictions(self, restrictions: SiteRestrictions) -> None:
+        self.state.site_restrictions = restrictions
 
     def set_traffic(self, traffic: Traffic) -> None:
         self.state.traffic = traffic

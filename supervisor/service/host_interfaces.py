@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from supervisor.model.lifecycle.traffic import Traffic
     from supervisor.model.secrets.reader import Secrets
     from supervisor.model.settings import Settings
+    from supervisor.model.site_access import SiteRestrictions
     from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
     from supervisor.model.storage.spec_store import SpecDir
     from supervisor.model.timeline.core.own_entries import OwnEntries
@@ -161,6 +162,8 @@ class HostPort(Protocol):
     def traffic(self) -> Traffic: ...
     @property
     def replacements(self) -> Replacements: ...
+    @property
+    def site_restrictions(self) -> SiteRestrictions: ...
     @property
     def shutdown_reason(self) -> str: ...
     @property

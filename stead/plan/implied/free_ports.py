@@ -2,7 +2,7 @@
 
 This applies if all of its clients learn the port from the ring: to a site, to a database server
 with generated logins, and to an isolated service that publishes nothing. The service then keeps
-that port.
+that port. It avoids the ports of the ring's other owners, such as projects, on all hosts.
 
 For example, if two new sites both default to 8000 on one host, the second gets 8001. A *site* is a
 service with `domains`. `inputs.needs` has each package's default port, `get_choices` the port that
@@ -68,8 +68,11 @@ def _list_taken_ports(inputs: Inputs, name: str, used: dict[str, int]) -> set[in
     taken = {port for other, port in used.items() if inputs.may_share_host(name, other)}
     if _may_have_proxy(inputs, name):
         taken.update(PROXY_PORTS)
-    for claim in inputs.state.fleet.claims:  # These include the services of other owners.
-        if claim.service not in inputs.fleet.services and claim.hosts & inputs.hosts[name]:
+    foreign = inputs.state.list_foreign_services()
+    for claim in inputs.state.fleet.claims:
+        # Another owner may add one of these hosts at any time, and cannot know about the port.
+        may_meet = claim.service in foreign or bool(claim.hosts & inputs.hosts[name])
+        if claim.service not in inputs.fleet.services and may_meet:
             taken |= claim.ports
     # A removed service runs until the change has succeeded, so a renamed one must avoid its port.
     declaration = inputs.state.fleet.declaration

@@ -89,7 +89,9 @@ class DeclaredSite(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # Whether it has `allow-from` or `password`. The proxy is then updated first, so the site is
     # never open.
     is_restricted: bool = False
-    has_password: bool = False  # Only for a project, which does not configure the proxy's group.
+    # Only a project has these, because it does not configure the proxy's group.
+    has_password: bool = False
+    allowed_networks: tuple[str, ...] = ()
 
 
 class ServiceChoices(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -7,10 +7,11 @@ unless it runs, and the command changes the rules of the project's own sites.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY, Restriction
 
 
 def list_proxy_roles(declaration: Declaration) -> set[str]:
@@ -28,3 +29,12 @@ def list_proxy_hosts(declarations: Iterable[Declaration]) -> set[str]:
         hosts = (host for host in declaration.hosts.values() if not roles.isdisjoint(host.roles))
         member_ids.update(host.member_id for host in hosts if host.member_id)
     return member_ids
+
+
+def list_declared_restrictions(declaration: Declaration) -> Iterator[Restriction]:
+    """Yield the restrictions of a project's sites. Only the proxy's configuration has the hashes."""
+    for name, site in declaration.sites.items():
+        if site.has_password:
+            yield Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET)
+        if site.allowed_networks:
+            yield Restriction(name, NETWORKS_KEY, list(site.allowed_networks))

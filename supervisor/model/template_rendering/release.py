@@ -70,6 +70,7 @@ from supervisor.model.lifecycle.drain import DrainSettings, parse_drain_settings
 from supervisor.model.lifecycle.events import ServicePlan
 from supervisor.model.lifecycle.probes import Probes, parse_probes
 from supervisor.model.lifecycle.processes import ProcessSettings, parse_processes
+from supervisor.model.site_access import SiteRestrictions
 from supervisor.model.spec.spec import ServiceSpec, Topology
 from supervisor.model.template_rendering.config_fallback import AcceptedConfig, apply_newest_valid
 from supervisor.model.template_rendering.core.context import TemplateData, collect_exports
@@ -114,6 +115,8 @@ class RenderHost(Protocol):
     def group_configs(self) -> GroupConfigs: ...
     @property
     def replacements(self) -> Replacements: ...
+    @property
+    def site_restrictions(self) -> SiteRestrictions: ...
 
 
 class PreparedRelease(Struct, frozen=True, kw_only=True):

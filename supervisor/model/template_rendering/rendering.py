@@ -19,6 +19,8 @@ from supervisor.model.groups.census import Census, GroupMember, with_service_add
 from supervisor.model.groups.config import ConfigDocument
 from supervisor.model.groups.web_routes import WebRoute, get_memberless_tables, web_routes
 from supervisor.model.groups.web_table import has_web_table, without_web_table
+from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.site_access import Restriction, add_restrictions
 from supervisor.model.spec.spec import ServiceSpec, Strategy, select_binds
 from supervisor.model.template_rendering.core import context
 from supervisor.model.template_rendering.core.binds import get_visible_census
@@ -156,6 +158,7 @@ def build_context(
     template_cfg = cfg
     if has_web_table(cfg) and not defines_web_key(prepared):
         template_cfg = without_web_table(cfg)
+    template_cfg = add_restrictions(template_cfg, list_proxy_restrictions(host, spec))
     with_secrets = substitute_secrets(f"service {spec.name}", template_cfg, secrets)
     me = with_service_address(build_own_member(host, spec, prepared, cfg), census.network)
     data = context.build_template_context(package, with_secrets, census, me, binds)
@@ -186,6 +189,12 @@ def get_proxy_routes(host: RenderHost, census: Census) -> list[WebRoute]:
     """Return the routes for the reverse proxy on this host."""
     tables = get_memberless_tables(census, host.group_configs)
     return web_routes(census, host.sys.member_id, tables, host.replacements.list_renames())
+
+
+def list_proxy_restrictions(host: RenderHost, spec: ServiceSpec) -> tuple[Restriction, ...]:
+    """Return what a service must enforce beside its configuration, if it is the reverse proxy."""
+    is_proxy = str(spec.service_group) == PROXY_GROUP
+    return host.site_restrictions.list_required() if is_proxy else ()
 
 
 def build_own_member(

@@ -39,7 +39,11 @@ from supervisor.model.template_rendering.release import (
     configure_newest,
     merge_and_validate_config,
 )
-from supervisor.model.template_rendering.rendering import get_proxy_routes, render_release
+from supervisor.model.template_rendering.rendering import (
+    get_proxy_routes,
+    list_proxy_restrictions,
+    render_release,
+)
 from supervisor.model.template_rendering.secret_values import (
     SecretsUnreadError,
     SecretValues,
@@ -65,7 +69,7 @@ class WatchedState(Struct, frozen=True):
         config_marker: A value that changes with the version of the group's configuration.
         files: The files that were uploaded to the group.
         unmet_dependency: The local service that it must wait for before it starts, if any.
-        routes: The routes, if the service is a reverse proxy.
+        routes: The routes and the restrictions of their sites, if the service is a reverse proxy.
         address: The service's tunnel address, if it has one.
     """
 
@@ -153,7 +157,7 @@ class ServiceConfiguration:
         documents = host.group_configs.get_change_marker(group, record.pin, record.pin_hash)
         prepared, member_id = service.run.prepared, host.sys.member_id
         routes = (
-            get_proxy_routes(host, census)
+            (get_proxy_routes(host, census), list_proxy_restrictions(host, spec))
             if prepared is not None and prepared.receives_routes
             else None
         )

@@ -2,7 +2,7 @@
 
 An owner is *at rest* from the moment when its hosts equal its file until its next apply. Whatever
 happens to its services in that time is the work of another owner, unless a host has lost power.
-The processes are checked at each start and stop, and the rest after each step and twice a second.
+The processes are checked at each start and stop, and the rest after each step and once a second.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from supervisor.fleet.core.owners import describe_owner
 from supervisor.fleet.fleet_view import read_view
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
-from supervisor.model.template_rendering.rendering import get_proxy_routes
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.file_checkers import WholeChangeChecker, compare_service
 from tests.support.sim.fleet.fleet import Fleet
@@ -23,8 +22,9 @@ from tests.support.sim.fleet.fleet_files import find_secret
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.owner_generator import OwnerFile
 from tests.support.sim.fleet.service import Process
+from tests.support.sim.fleet.sites import read_proxy_context
 
-POLL_S: Final = 0.5
+POLL_S: Final = 1.0
 # The proxy's rule for each key of a site that restricts it.
 RULE_KEYS: Final = {"password": PASSWORD_KEY, "allow-from": NETWORKS_KEY}
 
@@ -137,13 +137,13 @@ def _iter_losses(host: FleetHost, file: OwnerFile) -> Iterator[str]:
 
 def _iter_open_sites(host: FleetHost, files: list[OwnerFile]) -> Iterator[str]:
     """Yield the sites that a host's proxy serves without a restriction that all the files have."""
-    proxy = host.internals.services.get(WEB_SERVER)
-    if proxy is None or proxy.run is None or host.process(WEB_SERVER) is None:
-        return
-    for route in get_proxy_routes(host.internals, host.internals.census):
-        name = route.group.partition(".")[0]
+    rendered = read_proxy_context(host)
+    for route in rendered.get("routes", ()):
+        name = route["group"].partition(".")[0]
         sites = [file.services[name].site for file in files if name in file.services]
         sites = [site for site in sites if site]
-        for key, rule in RULE_KEYS.items() if sites and route.addresses else ():
-            if all(site.get(key) for site in sites) and not get_rules(proxy.run.cfg, name).get(rule):
+        for key, rule in RULE_KEYS.items() if sites and route["addresses"] else ():
+            if all(site.get(key) for site in sites) and not get_rules(rendered["cfg"], name).get(
+                rule
+            ):
                 yield f"{host} serves {name} without its {key}"

@@ -44,6 +44,7 @@ EDITS: Final = {
 class OwnedService(ServiceFile):
     package: str
     site_keys: Mapping[str, Any] = field(default_factory=dict)
+    port: int = 0  # Without one, Stead chooses it.
 
     @property
     def site(self) -> dict[str, Any]:
@@ -82,6 +83,8 @@ class OwnerFile(FleetFile):
         document["hosts"] = {name: sorted(used & {*self.hosts[name]}) for name in self.used_hosts}
         for table in document["service"].values():
             del table["name"]
+        for service in (service for service in self.services.values() if service.port):
+            document["config"][service.group]["port"] = service.port
         return dumps(document)
 
     def with_service(self, service: OwnedService) -> OwnerFile:
@@ -139,6 +142,9 @@ class OwnerEditor:
                 file = file.with_service(good)
         return file
 
+    def change_port(self, file: OwnerFile, name: str) -> OwnerFile:
+        return file.with_service(replace(file.services[name], port=9000 + next(self._numbers)))
+
     def add_conflict(self, file: OwnerFile, other: OwnerFile) -> tuple[OwnerFile, OwnedService]:
         """Return a file with a further service, which takes something from the other file."""
         taken = self._choose_service(other)
@@ -148,7 +154,7 @@ class OwnerEditor:
             name = min(other.list_hosts(taken.name))
             host = next(host for host in self._fleet.hosts if host.name == name)
             port = host.internals.services[taken.name].run.cfg["port"]
-            service = replace(service, table={"port": port})
+            service = replace(service, port=port)
             file = replace(file, hosts={**file.hosts, name: ROLES})
         elif resource is Resource.ROUTE and taken.site:
             site = self._create_site() | {"domains": taken.site["domains"]}

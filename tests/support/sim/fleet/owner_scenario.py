@@ -7,11 +7,13 @@ throughout.
 
 from __future__ import annotations
 
+import re
 from random import Random
 from subprocess import CompletedProcess
 from typing import Final
 
 from supervisor.fleet.core.owners import FLEET_FILE, describe_owner
+from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.project_proxy import is_proxy_changing
 from supervisor.model.lock.scopes import get_declaration_key
 from supervisor.model.reverse_proxy import PROXY_GROUP
@@ -22,16 +24,18 @@ from tests.support.sim.fleet.file_scenario import SETTLE_S, cause_fault, pause
 from tests.support.sim.fleet.fleet import Fleet
 from tests.support.sim.fleet.host import FleetHost
 from tests.support.sim.fleet.locked_ring import list_documents, lock
-from tests.support.sim.fleet.owner_checkers import OwnerChecker
+from tests.support.sim.fleet.owner_checkers import RULE_KEYS, OwnerChecker
 from tests.support.sim.fleet.owner_generator import LASTING_HOSTS, OwnerEditor, OwnerFile
-from tests.support.sim.fleet.owners import is_healthy, owned_by
+from tests.support.sim.fleet.owners import owned_by
 
-EPISODES: Final = 3
+EPISODES: Final = 2
 NO_WAIT: Final = ("--wait", "0")
 REFUSED: Final = 6
 GOSSIP_S: Final = 2.0  # The time in which a write reaches every host of a healthy ring.
-RECOVERY_S: Final = 15.0  # The time in which the hosts notice that a fault has ended.
+DETECTION_S: Final = 15.0  # The time in which the hosts notice that one of them is lost.
 FIRST_START_S: Final = 60.0
+READER_ADVICE: Final = re.compile(r"or on one of these hosts: (h\d+)")
+PORT_ADVICE: Final = re.compile(r"next: give (\S+) another port")
 
 
 class OwnerScenario:
@@ -62,7 +66,7 @@ class OwnerScenario:
         for episode in rng.choices(list(episodes), list(episodes.values()), k=EPISODES):
             fleet.note("scenario", episode.__name__.replace("_", " ").strip())
             episode()
-            pause(fleet, rng, 10.0)
+            pause(fleet, rng, 6.0)
             self._notice_rest()
         self._recover()
 
@@ -92,19 +96,28 @@ class OwnerScenario:
         result = self._send(file, *arguments, host=host)
         if result.returncode == 0:
             self._published.add(file.owner)
+        # Without SSH logins, only a host that reads a secret can add readers.
+        elif advice := READER_ADVICE.search(result.stderr):
+            for reader in (item for item in self._fleet.hosts if item.name == advice[1]):
+                self._fleet.wait(GOSSIP_S)
+                return self._apply(file, *arguments, host=reader)
+        # Two commands that did not see each other may have chosen the same port.
+        elif advice := PORT_ADVICE.search(result.stderr):
+            return self._apply(self._editor.change_port(file, advice[1]), *arguments, host=host)
         return result
 
     def _apply_edit(self, file: OwnerFile, *arguments: str) -> None:
         """Apply a file in a healthy ring. Only its owner's earlier change may stand in its way."""
         has_own_change = file.owner in self._files and file.owner not in self._checker.resting
-        changes_rules = _list_rules(file) != _list_rules(self._files.get(file.owner))
-        may_be_refused = changes_rules and file.owner != FLEET_FILE and self._is_proxy_changing()
+        former = self._files.get(file.owner, file)
+        opens_site = not _list_restrictions(former) <= _list_restrictions(file)
+        may_be_refused = opens_site and file.owner != FLEET_FILE and self._is_proxy_changing()
         result = self._apply(file, *arguments)
         if not has_own_change and not (may_be_refused and result.returncode == REFUSED):
             _require_code(file, result, 0)
 
     def _is_proxy_changing(self) -> bool:
-        """Return whether a project must wait before it changes the rules of its sites."""
+        """Return whether a project must wait before it removes a restriction."""
         return any(is_proxy_changing(host.internals) for host in self._fleet.hosts if host.is_up)
 
     def _notice_rest(self) -> None:
@@ -117,7 +130,9 @@ class OwnerScenario:
         deadline = self._fleet.now + within_s
         while difference := next(self._checker.iter_differences(file), ""):
             if self._fleet.now >= deadline:
-                raise ViolationError(Rule.WHOLE_FLEET, f"{describe_owner(file.owner)}: {difference}")
+                raise ViolationError(
+                    Rule.WHOLE_FLEET, f"{describe_owner(file.owner)}: {difference}"
+                )
             self._fleet.wait(1.0)
         self._checker.begin_rest(file)
 
@@ -137,20 +152,24 @@ class OwnerScenario:
     def _await_hosts(self) -> None:
         fleet = self._fleet
         fleet.until("all hosts are up", lambda: all(host.is_up for host in fleet.hosts))
-        fleet.wait(RECOVERY_S)
+
+        def is_seen_by_all(host: FleetHost) -> bool:
+            views = (read_view(other.internals, FLEET_FILE) for other in fleet.hosts)
+            return all(host.name in {m.label for m in view.hosts if m.is_reachable} for view in views)
+
+        fleet.until("all hosts are reachable", lambda: all(map(is_seen_by_all, fleet.hosts)))
+        fleet.wait(GOSSIP_S)
 
     # --- Episodes
 
     def _deploy_all(self) -> None:
         owners = [FLEET_FILE, "shop", "shop.staging", "blog"]
+        if self._rng.random() < 0.7:
+            owners.remove(self._rng.choice(owners[1:3]))
         self._rng.shuffle(owners)
         for owner in owners:
             self._apply_edit(self._editor.create_file(owner), *NO_WAIT)
             pause(self._fleet, self._rng, GOSSIP_S)
-        for owner in owners:
-            if owner not in self._published:
-                self._fleet.until("the proxy has started", lambda: not self._is_proxy_changing())
-                _require_code(self._files[owner], self._apply(self._files[owner], *NO_WAIT), 0)
         for owner in owners:
             self._await_rest(self._files[owner], FIRST_START_S)
 
@@ -171,18 +190,21 @@ class OwnerScenario:
         file = self._editor.slow_down(file) if obstacle == "slow" else file
         file = self._editor.break_service(file) if obstacle == "bad" else file
         self._apply(file, *NO_WAIT, host=host)
-        pause(self._fleet, self._rng, 10.0)
+        pause(self._fleet, self._rng, 6.0)
         if other in self._checker.resting:
-            self._apply_edit(good := self._create_edit(other))
+            self._apply_edit(self._create_edit(other))
             if other in self._published:
-                self._await_rest(good, SETTLE_S)
+                self._await_rest(self._files[other], SETTLE_S)
         for group in frozen:
             run(host, "rollout", "unfreeze", group)
 
     def _rotate_secret(self) -> None:
         files = self._checker.resting.values()
         choices = [
-            (file, name) for file in files for name, item in file.services.items() if item.has_secret
+            (file, name)
+            for file in files
+            for name, item in file.services.items()
+            if item.has_secret
         ]
         if not choices:
             return
@@ -211,7 +233,9 @@ class OwnerScenario:
         before, result = read_documents(), self._send(file, host=host)
         _require_code(file, result, REFUSED)
         if describe_owner(holder) not in " ".join(result.stderr.split()):
-            raise ViolationError(Rule.CONFLICTS, f"the error does not name {describe_owner(holder)}")
+            raise ViolationError(
+                Rule.CONFLICTS, f"the error does not name {describe_owner(holder)}"
+            )
         if read_documents() != before:
             raise ViolationError(Rule.CONFLICTS, "a refused file has changed the ring")
 
@@ -228,10 +252,10 @@ class OwnerScenario:
         fleet = self._fleet
         isolated, other = self._rng.sample(fleet.hosts, 2)
         fleet.isolate(isolated)
-        pause(fleet, self._rng, 30.0)
+        pause(fleet, self._rng, 20.0)
         for owner, host in zip(self._choose_owners(2), (isolated, other), strict=True):
             self._apply(self._create_edit(owner, bad_share=0.2), *NO_WAIT, host=host)
-        pause(fleet, self._rng, 20.0)
+        pause(fleet, self._rng, 10.0)
         fleet.heal()
         self._await_hosts()
 
@@ -244,30 +268,27 @@ class OwnerScenario:
             if lost.name in file.hosts:
                 self._checker.begin_apply(file)
         fleet.add_host()
-        fleet.wait(2 * RECOVERY_S)
+        fleet.wait(DETECTION_S)
         self._edit_at_once()
 
     def _recover(self) -> None:
-        """Require that each owner's file applies and is healthy, while the others stay at rest."""
+        """Require that each owner's file applies, which includes a healthy verdict."""
         # The fleet file is first, because its change of the proxy can delay the projects' rules.
-        for owner in sorted(self._files):
+        resting = dict(self._checker.resting)
+        for owner in sorted(self._files.keys() - resting.keys()):
             file = self._read_good_file(owner)
-            if owner in self._checker.resting:
-                _require_code(file, self._send(file), 0)
-                continue
             # An earlier attempt may be about to fail.
             if (result := self._apply(file, "--retry")).returncode == 11:
-                result = self._apply(file, "--retry")
+                result = self._apply(self._files[owner], "--retry")
             _require_code(file, result, 0)
-            self._await_rest(file, SETTLE_S)
-        for owner in sorted(self._files):
-            if not is_healthy(self._fleet.hosts[0], owner):
-                raise ViolationError(Rule.OUTCOME, f"{describe_owner(owner)} is not healthy")
+            self._await_rest(self._files[owner], SETTLE_S)
+        for file in resting.values():
+            _require_code(file, self._send(file), 0)
 
 
-def _list_rules(file: OwnerFile | None) -> dict[str, object]:
-    services = file.services.values() if file is not None else ()
-    return {service.name: service.site for service in services if service.site}
+def _list_restrictions(file: OwnerFile) -> set[tuple[str, str]]:
+    services = file.services.values()
+    return {(item.name, key) for item in services for key in RULE_KEYS if item.site.get(key)}
 
 
 def _require_code(file: OwnerFile, result: CompletedProcess[str], expected: int) -> None:

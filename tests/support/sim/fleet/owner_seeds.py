@@ -1,4 +1,4 @@
-"""Let the fleet file and three environments of projects share a simulated ring.
+"""Let the fleet file and the environments of projects share a simulated ring.
 
 python -m tests.support.sim.fleet.owner_seeds --count 300 --jobs 2
 python -m tests.support.sim.fleet.owner_seeds --seed 17

@@ -31,6 +31,14 @@ def get_certificate_path(host, domain):
     return host.root.service(WEB_SERVER) / f"data/certificates/{domain}/fullchain.pem"
 
 
+def read_proxy_context(host):
+    """Return the data with which a host's running proxy was last rendered, or an empty table."""
+    proxy = host.internals.services.get(WEB_SERVER)
+    if proxy is None or host.process(WEB_SERVER) is None or proxy.run.rendering is None:
+        return {}
+    return proxy.run.rendering.context
+
+
 class Sites:
     """`statuses` has the response of each group. The proxies of the `stale` hosts have no key."""
 
