@@ -56,12 +56,12 @@ def plan_proxy_settings(
     kept = _list_unstored_restrictions(fleet, state, config)
     # After its success, the change removes them like those that were stored all along.
     last |= {path: wanted[path] for path in kept if path in wanted}
-    has_only_restrictions = all(path[-1] in RESTRICTIONS for path in first)
-    if kept or last or not has_only_restrictions:
+    is_declared = not kept and all(path[-1] in RESTRICTIONS for path in first)
+    if last or not is_declared:
         require_settled_proxy(state)
     elif state.fleet.is_proxy_changing:
         return [], []
-    return _build_steps(first | kept, waits=not has_only_restrictions), _build_steps(last)
+    return _build_steps(first | kept, waits=not is_declared), _build_steps(last)
 
 
 def _list_unstored_restrictions(

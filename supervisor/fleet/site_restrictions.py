@@ -4,8 +4,8 @@ All *owners*, the fleet file and the projects' environments, write to that confi
 may have an older version than the site needs, because a rollout has yet to reach it. A rule may
 also be lost to a concurrent write, or to the rollback of another owner's change.
 
-The proxy therefore also enforces the restrictions of the group's latest configuration, and those
-that the projects declare. These can only close a site further (see model/site_access.py).
+The proxy therefore also enforces the restrictions of the group's latest configuration, those that
+the fleet file is about to roll out, and those that the projects declare. These can only close a site further (see model/site_access.py).
 """
 
 from __future__ import annotations
@@ -17,9 +17,17 @@ from steadlib.errors import SteadError
 from supervisor.api.host import Host
 from supervisor.fleet.core.group_comparison import read_table
 from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.proxy_sharing import list_declared_restrictions
+from supervisor.fleet.fleet_view import FleetView
 from supervisor.model.reverse_proxy import PROXY_GROUP
-from supervisor.model.site_access import Restriction, SiteRestrictions, list_restrictions
+from supervisor.model.site_access import (
+    NO_PASSWORD_YET,
+    PASSWORD_KEY,
+    Restriction,
+    SiteRestrictions,
+    list_restrictions,
+)
 from supervisor.model.spec.spec import ServiceGroup
 
 
@@ -36,10 +44,30 @@ class DeclaredRestrictions(SiteRestrictions):
             latest = self._host.proposer.latest_config(ServiceGroup.parse(PROXY_GROUP))
             required += _read_restrictions(latest.text) if latest is not None else ()
         for document in documents:
+            required += _list_coming_restrictions(FleetView(self._host, document))
             required += list_declared_restrictions(document.content.declaration)
         return tuple(required)
 
 
-@lru_cache(maxsize=2)  # The proxy asks after every change of a member.
+def _list_coming_restrictions(view: FleetView) -> tuple[Restriction, ...]:
+    """Return the restrictions of an unfinished step, which a project's proxy does not wait for."""
+    is_restricted = any(site.is_restricted for site in view.declaration.sites.values())
+    if view.owner != FLEET_FILE or not is_restricted or view.find_step(PROXY_GROUP) is None:
+        return ()
+    record = view.read_record(PROXY_GROUP)
+    if not record.is_changing:
+        return ()
+    if record.declared_config is not None:
+        return _read_restrictions(record.declared_config.text)
+    # The declaration has arrived before the configuration that has its rules.
+    closed = {item.service for item in _read_restrictions(record.current_config.text)}
+    return tuple(
+        Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET)
+        for name, site in view.declaration.sites.items()
+        if site.is_restricted and name not in closed
+    )
+
+
+@lru_cache(maxsize=4)  # The proxy asks after every change of a member.
 def _read_restrictions(config: str) -> tuple[Restriction, ...]:
     return tuple(list_restrictions(read_table(config)))

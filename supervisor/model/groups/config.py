@@ -33,6 +33,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -76,6 +77,7 @@ def hash_text(text: str) -> str:
     return blake2b(text.encode(), digest_size=HASH_BYTES).hexdigest()
 
 
+@lru_cache(maxsize=256)  # Each decision of a rollout asks for every stored version.
 def read_spec_hash(text: str) -> str:
     """Return the hash of the spec that a configuration's text names, or ""."""
     comment = SPEC_COMMENT.search(text)

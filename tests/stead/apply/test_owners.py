@@ -3,16 +3,20 @@
 import pytest
 
 from stead.apply import file_validation
+from supervisor.fleet import converger
+from supervisor.fleet.core.document import FORMAT
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.messages import build_format_error
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
-from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY
+from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY, get_rules
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.isolation import assuming_isolation
 from tests.support.sim.fleet.owners import is_healthy, list_problems, owned_by, read_state
 from tests.support.sim.fleet.service import CRASHES
-from tests.support.sim.fleet.sites import serving_sites
+from tests.support.sim.fleet.sites import read_proxy_context, serving_sites
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 GOOD, BAD, NEWER = "t/web/1", "t/web/2", "t/web/3"
@@ -63,7 +67,7 @@ def read_versions(fleet, name):
 
 
 def read_rules(fleet, site):
-    return fleet.hosts[0].internals.services[WEB_SERVER].run.cfg.get("sites", {}).get(site, {})
+    return get_rules(read_proxy_context(fleet.hosts[0])["cfg"], site)
 
 
 def test_an_apply_replaces_only_the_part_of_its_owner(fleet):
@@ -213,7 +217,7 @@ def test_a_restriction_precedes_the_site_and_outlasts_a_failed_change_that_remov
 PROXY_SERVICE = f'\n[service.{WEB_SERVER}]\nident = "stead/{WEB_SERVER}"\nroles = ["web"]'
 
 
-def test_a_project_adds_no_rule_that_an_unfinished_change_of_the_proxy_could_undo(fleet):
+def test_a_project_closes_a_site_during_a_change_of_the_proxy_and_its_rollback(fleet):
     apply(fleet, FLEET_FILE, build_file("api"))
     apply(fleet, "shop", build_file("shop"))
     run(fleet.hosts[0], "rollout", "freeze", "api.default")
@@ -221,5 +225,78 @@ def test_a_project_adds_no_rule_that_an_unfinished_change_of_the_proxy_could_und
     apply(fleet, FLEET_FILE, build_file("api", BAD, tables=table), "--wait", "0")
     fleet.wait(30)
 
-    assert "the fleet file" in refuse(fleet, "shop", build_file("shop", keys="password = true"))
-    apply(fleet, "shop", build_file("shop", NEWER))
+    apply(fleet, "shop", build_file("shop", NEWER, keys="password = true"))
+    assert "the fleet file" in refuse(fleet, "shop", build_file("shop", keys="password = false"))
+
+    run(fleet.hosts[0], "rollout", "unfreeze", "api.default")
+    for _ in range(90):
+        assert read_rules(fleet, "shop") == {PASSWORD_KEY: NO_PASSWORD_YET}
+        fleet.wait(1)
+    apply(fleet, "shop", build_file("shop", BAD, keys="password = false"), code=11)
+    assert read_rules(fleet, "shop") == {PASSWORD_KEY: NO_PASSWORD_YET}
+
+
+def test_a_site_stays_closed_if_another_write_replaces_its_rules(fleet):
+    apply(fleet, "shop", build_file("shop", keys='allow-from = ["10.0.0.0/8"]'))
+    fleet.hosts[0].send_command("config apply", group=PROXY_GROUP, body=b"a = 1", replace=True)
+    fleet.wait(5)
+    assert read_rules(fleet, "shop") == {NETWORKS_KEY: ["10.0.0.0/8"]}
+
+
+def test_a_restricted_site_does_not_wait_for_the_unreachable_proxy_of_another_owner(fleet):
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1 h3"))
+    fleet.isolate(fleet.hosts[2])
+    apply(fleet, "shop", build_file("shop", hosts="h1", keys="password = true"))
+    assert read_rules(fleet, "shop") == {PASSWORD_KEY: NO_PASSWORD_YET}
+
+
+def test_a_project_can_add_the_host_of_another_one_with_the_same_default_port(fleet):
+    apply(fleet, "shop", build_file("shop", hosts="h1"))
+    apply(fleet, "blog", build_file("blog", hosts="h2"))
+    apply(fleet, "shop", build_file("shop", hosts="h1 h2"))
+    assert list_running(fleet, "shop") == ["h1", "h2"]
+
+
+def test_a_ring_snapshot_has_the_declaration_of_a_project(tmp_path):
+    with simulated_fleet(tmp_path, snapshot=True) as fleet, assuming_isolation():
+        fleet.publish(GOOD)
+        lost = fleet.add_host()
+        fleet.wait(5)
+        apply(fleet, "shop.staging", build_file("shop", hosts="h1", domain=""))
+        saved = read_state(lost, "shop.staging")
+        fleet.wait(120)
+        fleet.lose_host(lost)
+
+        host = fleet.add_host()
+        fleet.until("the ring is restored", lambda: read_state(host, "shop.staging").revision)
+
+        assert read_state(host, "shop.staging").declaration == saved.declaration
+        assert read_state(host, FLEET_FILE).revision == 0
+
+
+def test_the_data_of_a_project_is_backed_up_on_its_host_and_guarded(fleet):
+    host = fleet.hosts[0]
+    apply(fleet, "shop", build_file("db", hosts="h1", domain=""))
+    (get_data_dir(host, "db") / "1").touch()
+    fleet.until("the data has a backup", lambda: fleet.data_worker.backups)
+    fleet.wait(15)
+    run(host, "svc", "stop", "db")
+    for path in get_data_dir(host, "db").iterdir():
+        path.unlink()
+
+    host.stead("svc", "start", "db", "--wait=10")
+
+    assert host.process("db") is None
+    assert not is_healthy(host, "shop")
+    assert [saved[-1].names for saved in fleet.data_worker.backups.values()] == [{"1"}]
+
+
+def test_a_project_is_refused_while_one_of_its_hosts_reports_an_older_format(fleet, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(converger, "FORMAT", FORMAT - 1)
+        old = fleet_files.add_host(fleet)
+    with owned_by("shop"):
+        text = build_file("shop", hosts="h1 h4")
+        result = fleet_files.refuse(fleet, text, build_format_error(old.name).exit_code, "--yes")
+    assert old.name in result.stderr
+    apply(fleet, "shop", build_file("shop", hosts="h1"))

@@ -8,6 +8,7 @@ The processes are checked at each start and stop, and the rest after each step a
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Any, Final
 
 from hart.keys.format import parse_key
@@ -108,6 +109,11 @@ class OwnerChecker:
                 self._fail(Rule.SHARED_NEEDS, description)
 
 
+@cache
+def _name_key(text: str) -> str:
+    return str(parse_key(text).key)
+
+
 def _list_site_hosts(file: OwnerFile) -> set[str]:
     sites = (name for name, service in file.services.items() if service.site)
     return {host for name in sites for host in file.list_hosts(name)}
@@ -118,7 +124,7 @@ def _iter_losses(host: FleetHost, file: OwnerFile) -> Iterator[str]:
     if host.name not in file.used_hosts:
         return
     internals = host.internals
-    for key in (parse_key(text).key for text in file.origin_keys):
+    for key in map(_name_key, file.origin_keys):
         if not (internals.depots.keys.path / f"{key}.pub").exists():
             yield f"{host} lacks the origin key {key}"
     services = [item for name, item in file.services.items() if host.name in file.list_hosts(name)]

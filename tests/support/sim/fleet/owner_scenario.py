@@ -155,7 +155,9 @@ class OwnerScenario:
 
         def is_seen_by_all(host: FleetHost) -> bool:
             views = (read_view(other.internals, FLEET_FILE) for other in fleet.hosts)
-            return all(host.name in {m.label for m in view.hosts if m.is_reachable} for view in views)
+            return all(
+                host.name in {m.label for m in view.hosts if m.is_reachable} for view in views
+            )
 
         fleet.until("all hosts are reachable", lambda: all(map(is_seen_by_all, fleet.hosts)))
         fleet.wait(GOSSIP_S)
@@ -252,11 +254,12 @@ class OwnerScenario:
         fleet = self._fleet
         isolated, other = self._rng.sample(fleet.hosts, 2)
         fleet.isolate(isolated)
-        pause(fleet, self._rng, 20.0)
+        duration_s = self._rng.uniform(1.0, 25.0)
+        fleet.world.after(duration_s, fleet.heal)  # A command may wait for the other side.
+        pause(fleet, self._rng, duration_s)
         for owner, host in zip(self._choose_owners(2), (isolated, other), strict=True):
             self._apply(self._create_edit(owner, bad_share=0.2), *NO_WAIT, host=host)
-        pause(fleet, self._rng, 10.0)
-        fleet.heal()
+        fleet.until("the partition has ended", lambda: not fleet.network.sides)
         self._await_hosts()
 
     def _replace_host(self) -> None:
