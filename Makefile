@@ -148,6 +148,7 @@ fleet-seeds: $(READY)
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --pairs
 	@$(BIN)/python -m tests.support.sim.fleet.file_seeds --count $(SEEDS) --jobs 2 --steps
+	@$(BIN)/python -m tests.support.sim.fleet.owner_seeds --count $(SEEDS) --jobs 2
 
 MINUTES ?= 30
 soak: $(AWS)
