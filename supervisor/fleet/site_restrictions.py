@@ -4,8 +4,9 @@ All *owners*, the fleet file and the projects' environments, write to that confi
 may have an older version than the site needs, because a rollout has yet to reach it. A rule may
 also be lost to a concurrent write, or to the rollback of another owner's change.
 
-The proxy therefore also enforces the restrictions of the group's latest configuration, those that
-the fleet file is about to roll out, and those that the projects declare. These can only close a site further (see model/site_access.py).
+The proxy therefore also enforces the restrictions of the group's latest configuration, and in a ring
+with projects, those that the owners declare. These can only close a site further (see
+model/site_access.py).
 """
 
 from __future__ import annotations
@@ -44,22 +45,28 @@ class DeclaredRestrictions(SiteRestrictions):
             latest = self._host.proposer.latest_config(ServiceGroup.parse(PROXY_GROUP))
             required += _read_restrictions(latest.text) if latest is not None else ()
         for document in documents:
-            required += _list_coming_restrictions(FleetView(self._host, document))
-            required += list_declared_restrictions(document.content.declaration)
+            if document.owner != FLEET_FILE:
+                required += list_declared_restrictions(document.content.declaration)
+            elif len(documents) > 1:
+                required += _list_configured_restrictions(FleetView(self._host, document))
         return tuple(required)
 
 
-def _list_coming_restrictions(view: FleetView) -> tuple[Restriction, ...]:
-    """Return the restrictions of an unfinished step, which a project's proxy does not wait for."""
-    is_restricted = any(site.is_restricted for site in view.declaration.sites.values())
-    if view.owner != FLEET_FILE or not is_restricted or view.find_step(PROXY_GROUP) is None:
+def _list_configured_restrictions(view: FleetView) -> tuple[Restriction, ...]:
+    """Return the restrictions of the fleet file, unless a failed change has taken them back."""
+    if not any(site.is_restricted for site in view.declaration.sites.values()):
         return ()
     record = view.read_record(PROXY_GROUP)
-    if not record.is_changing:
+    if record.is_in_failed_change:
         return ()
     if record.declared_config is not None:
-        return _read_restrictions(record.declared_config.text)
-    # The declaration has arrived before the configuration that has its rules.
+        sites = view.declaration.sites
+        return tuple(
+            item
+            for item in _read_restrictions(record.declared_config.text)
+            if item.service in sites and sites[item.service].is_restricted
+        )
+    # The version that has the rules has yet to arrive, or has left the history.
     closed = {item.service for item in _read_restrictions(record.current_config.text)}
     return tuple(
         Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET)

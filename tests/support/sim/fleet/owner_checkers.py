@@ -15,7 +15,7 @@ from hart.keys.format import parse_key
 from supervisor.fleet.core.owners import describe_owner
 from supervisor.fleet.fleet_view import read_view
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
-from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
+from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY, get_rules
 from tests.support.sim.fleet.checkers import Rule, ViolationError
 from tests.support.sim.fleet.file_checkers import WholeChangeChecker, compare_service
 from tests.support.sim.fleet.fleet import Fleet
@@ -148,8 +148,10 @@ def _iter_open_sites(host: FleetHost, files: list[OwnerFile]) -> Iterator[str]:
         name = route["group"].partition(".")[0]
         sites = [file.services[name].site for file in files if name in file.services]
         sites = [site for site in sites if site]
-        for key, rule in RULE_KEYS.items() if sites and route["addresses"] else ():
-            if all(site.get(key) for site in sites) and not get_rules(rendered["cfg"], name).get(
-                rule
-            ):
+        rules = get_rules(rendered["cfg"], name)
+        # Such a password also stands in for a list of networks that has yet to arrive.
+        if not sites or not route["addresses"] or rules == {PASSWORD_KEY: NO_PASSWORD_YET}:
+            continue
+        for key, rule in RULE_KEYS.items():
+            if all(site.get(key) for site in sites) and not rules.get(rule):
                 yield f"{host} serves {name} without its {key}"
