@@ -4,8 +4,8 @@ All *owners*, the fleet file and the projects' environments, write to that confi
 may have an older version than the site needs, because a rollout has yet to reach it. A rule may
 also be lost to a concurrent write, or to the rollback of another owner's change.
 
-The proxy therefore also enforces the restrictions of the group's latest configuration, and in a ring
-with projects, those that the owners declare. These can only close a site further (see
+The proxy therefore also enforces the restrictions of the group's latest configuration, and in a
+ring with projects, those that the owners declare. These can only close a site further (see
 model/site_access.py).
 """
 

@@ -32,7 +32,7 @@ def list_proxy_hosts(declarations: Iterable[Declaration]) -> set[str]:
 
 
 def list_declared_restrictions(declaration: Declaration) -> Iterator[Restriction]:
-    """Yield the restrictions of a project's sites. Only the proxy's configuration has the hashes."""
+    """Yield the restrictions of a project's sites. Only the proxy's table has the hashes."""
     for name, site in declaration.sites.items():
         if site.has_password:
             yield Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET)

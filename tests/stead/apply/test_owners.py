@@ -236,8 +236,10 @@ def test_a_project_closes_a_site_during_a_change_of_the_proxy_and_its_rollback(f
     assert read_rules(fleet, "shop") == {PASSWORD_KEY: NO_PASSWORD_YET}
 
 
-def test_a_site_stays_closed_if_another_write_replaces_its_rules(fleet):
-    apply(fleet, "shop", build_file("shop", keys='allow-from = ["10.0.0.0/8"]'))
+@pytest.mark.parametrize("owner", [FLEET_FILE, "shop"])
+def test_a_site_stays_closed_if_another_write_replaces_its_rules(fleet, owner):
+    apply(fleet, owner, build_file("shop", keys='allow-from = ["10.0.0.0/8"]'))
+    apply(fleet, "blog", build_file("blog"))
     fleet.hosts[0].send_command("config apply", group=PROXY_GROUP, body=b"a = 1", replace=True)
     fleet.wait(5)
     assert read_rules(fleet, "shop") == {NETWORKS_KEY: ["10.0.0.0/8"]}

@@ -232,8 +232,9 @@ class OwnerScenario:
             return {item for item in list_documents(host) if item.key.startswith(tuple(prefixes))}
 
         self._fleet.wait(GOSSIP_S)
-        before, result = read_documents(), self._send(file, host=host)
-        _require_code(file, result, REFUSED)
+        before, result = read_documents(), self._send(file, *NO_WAIT, host=host)
+        if result.returncode != REFUSED:
+            raise ViolationError(Rule.CONFLICTS, f"a conflict gets exit code {result.returncode}")
         if describe_owner(holder) not in " ".join(result.stderr.split()):
             raise ViolationError(
                 Rule.CONFLICTS, f"the error does not name {describe_owner(holder)}"
@@ -267,7 +268,7 @@ class OwnerScenario:
         fleet = self._fleet
         (lost,) = (host for host in fleet.hosts if host.name not in LASTING_HOSTS)
         fleet.lose_host(lost)
-        for owner, file in self._files.items():
+        for file in self._files.values():
             if lost.name in file.hosts:
                 self._checker.begin_apply(file)
         fleet.add_host()

@@ -108,7 +108,9 @@ async def try_connection(address: str, port: int) -> OSError | None:
     if tunnel_keys:
         member = client.internals.ring.members.get(bytes.fromhex(tunnel_keys[0]))
         address = member.announcement.host
-    server = next(host for host in client.fleet.hosts if host.address[0] == address)
+    server = next((host for host in client.fleet.hosts if host.address[0] == address), None)
+    if server is None:  # It is lost.
+        return TimeoutError()
     is_dropped = server is not client and (server.name, port) in client.fleet.closed_ports
     return TimeoutError() if is_dropped else None
 
