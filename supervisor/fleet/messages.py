@@ -96,6 +96,7 @@ class GroupRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     after: tuple[str, ...] = ()  # The groups that must change before it, besides those it binds.
     is_hurried: bool = False  # Whether requests fail until it has the secrets of other groups.
     is_overlapping: bool = False  # Whether all hosts can run the new release beside the old one.
+    has_variables: bool = False  # Whether a difference in a key that no file owns is an edit too.
 
 
 class PublishFleet(Request[int], tag="fleet publish"):
@@ -143,6 +144,8 @@ class FleetStatus(Struct, kw_only=True):
     requirements: list[RequirementRow] = []
     problems: list[Problem] = []  # The drift and the open incidents, reduced to their causes.
     entrances: Entrances = Entrances()  # What the command still has to visit from outside.
+    # By group, the latest updates that have had too few requests to be judged.
+    unverified_updates: dict[str, str] = {}
 
 
 class GetFleetStatus(OwnerRequest[FleetStatus], tag="fleet status"):

@@ -8,36 +8,66 @@ from __future__ import annotations
 
 import sys
 from contextlib import redirect_stdout
+from typing import cast
 
 from msgspec.structs import replace
 
+from stead.apply.confirmation import has_terminal
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outdated_checkout import find_clone
+from stead.apply.outdated_checkout import UndoPolicy, find_clone
 from stead.apply.packages.building import BuildJob
+from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import find_ring_name, translate_for_ring
+from stead.cli.project.hints import advise_for_project
+from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
 from stead.plan.ring_state import RingState
 from stead.project.steps.build import preview_package
 from stead.project.up import Result
+from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConflictError
+from steadlib.errors import ConfigError, ConflictError
+from steadlib.limits import FLEET_WAIT_S
+from supervisor.fleet.messages import FleetState, GetFleet
 
 
-def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
+def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
+    """Return the options of a project's deployment, which also repeats one that has failed."""
+    return ApplyOptions(
+        root=None,
+        dry_run=False,
+        yes=yes,
+        can_prompt=has_terminal(),
+        confirms_only_risks=True,
+        as_json=False,
+        wait_s=FLEET_WAIT_S,
+        retry=True,
+        requires_upgrade=True,
+        builds=builds,
+    )
+
+
+def deploy(
+    checkout: ProjectDirectory, options: ApplyOptions, *, force: bool, command: str = "up"
+) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
-    project = checkout.project
+    project, path = checkout.project, str(checkout.path / PROJECT_FILE)
+    undo_policy = UndoPolicy.ALLOW if force else UndoPolicy.REFUSE
+    options = replace(options, clone=find_clone(path, undo_policy))
+    advise_for_project(project)
     with (
         redirect_stdout(sys.stderr),
         Connections(translate(project, checkout.path, Circumstances())) as connections,
     ):
+        connections.command_title = f"`stead {command}` of {project.service}"
         connections.fleet = replace(connections.fleet, name=find_ring_name(connections))
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
@@ -46,15 +76,34 @@ def deploy(checkout: ProjectDirectory, options: ApplyOptions) -> Result:
         _refuse_unconverted(checkout, state)
         if not state.fleet.revision:
             checkout.save()  # If the build stops, its advice needs the hosts.
+            options = replace(options, clone=find_clone(path, undo_policy))
         _provide_plan(target, state, options)
-        options = replace(options, clone=find_clone(str(connections.fleet.path)))
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
-        apply_to_target(target, fleet, options)
+        _apply_with_required_values(checkout, target, fleet, options, state)
         checkout.save()
         require_upgraded_hosts(setup, options)
-        return _build_result(checkout, fleet, target.ring.fetch_state())
+        return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+
+
+def _apply_with_required_values(
+    checkout: ProjectDirectory,
+    target: Target,
+    fleet: FleetFile,
+    options: ApplyOptions,
+    state: RingState,
+) -> None:
+    """Apply the file, and again after asking for the variables that the release requires."""
+    try:
+        apply_to_target(target, fleet, options, state)
+    except ConfigError as error:
+        if not (keys := cast("list[str]", error.data.get("missing_keys"))):
+            raise
+        changes = ask_for_required(checkout.project, keys, can_prompt=options.can_prompt)
+        readers = target.setup.member_ids.values()
+        VariableStore(checkout, target.ring, target.ring.fetch_state(), readers).change(changes)
+        apply_to_target(target, fleet, options)
 
 
 def _refuse_unconverted(checkout: ProjectDirectory, state: RingState) -> None:
@@ -79,13 +128,13 @@ def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> No
         job.open_builder(builds.accepted, (), sandbox=builds.sandbox).prepare_plan()
 
 
-def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: RingState) -> Result:
-    project, source = checkout.project, state.fleet.history[-1].checkout
+def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: FleetState) -> Result:
+    project, source = checkout.project, state.history[-1].checkout
     return Result(
         service=project.service,
-        release=str(state.fleet.declaration.services[project.service].parse().ident),
+        release=str(state.declaration.services[project.service].parse().ident),
         commit=source.commit if source is not None else None,
         has_uncommitted_changes=source is not None and source.dirty,
         hosts=list(map(str, project.hosts)),
-        addresses=list_other_addresses(fleet, changed=()),
+        addresses=[url.removesuffix("/") for url in list_other_addresses(fleet, changed=())],
     )

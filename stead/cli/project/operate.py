@@ -13,14 +13,17 @@ import click
 from click import Context
 from msgspec.structs import replace
 
+from stead.cli.project import host_access
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.options import env_option
+from stead.cli.project.running import find_login
 from stead.environments import with_caller
 from stead.files import project_directory
+from stead.files.project_file import Project
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.killed_processes import KillReport
-from stead.hosts.login import Login
 from stead.hosts.logs import (
     format_logs_command,
     log_options,
@@ -33,15 +36,14 @@ from stead.hosts.preflight import PROGRAM
 from stead.project import job_scopes
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import application, operators, states
-from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import show_outcome
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, UsageError
-from steadlib.spelling import did_you_mean
+from steadlib.errors import UsageError
 from supervisor.features.projects.services import select_project_services
 from supervisor.model.messages.service import StopService
 from supervisor.model.reverse_proxy import WEB_SERVER
+lazy from stead.cli.project.stopping import stop_project
 
 host_option = click.option("--host", metavar="HOST", help="Use only this host of the project.")
 
@@ -68,11 +70,7 @@ def connect_hosts(
     checkout = project_directory.find_project(environment, local_command=local_command)
     project = checkout.project
     if host is not None:
-        chosen = tuple(login for login in project.hosts if login.label == Login.parse(host).label)
-        if not chosen:
-            suggestion = did_you_mean(host, [login.label for login in project.hosts])
-            raise NotFoundError(f"host {host}", f"is not in {PROJECT_FILE}{suggestion}")
-        project = replace(project, hosts=chosen)
+        project = replace(project, hosts=(find_login(project, host),))
     hosts = Hosts(project, checkout.path)
     try:
         hosts.connect(is_quiet=is_quiet)
@@ -104,6 +102,11 @@ def logs(
     Example:  stead logs -f
     """
     options["since"] = normalize_since(options["since"])
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead svc logs NAME")
+        service = WEB_SERVER if web_server else checkout.project.service
+        host_access.show_logs(checkout, host, ReadLogs(service, json=as_json, **options))
+        return
     with connect_hosts(environment, "stead svc logs NAME", host) as hosts:
         hosts.choose_running_host()  # This raises an error if the application is not loaded.
         request = ReadLogs(
@@ -132,6 +135,9 @@ def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: 
 
     Example:  stead run python manage.py shell
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead sup run")
+        return host_access.run_command(checkout, host, command, is_plain=plain)
     with connect_hosts(environment, "stead sup run", host) as hosts:
         target = hosts.choose_running_host()
         args = ["svc", "exec", *(["--plain"] if plain else []), hosts.project.service, *command]
@@ -155,6 +161,10 @@ def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
     They stay stopped after a reboot. Data and secrets are kept for the next `stead up`. This is
     equivalent to running `stead svc unload` on the hosts.
     """
+    if uses_fleet_engine():
+        checkout = project_directory.find_project(environment, local_command="stead svc stop NAME")
+        show_stopped(checkout.project, *stop_project(checkout, wait_s, yes=yes), as_json=as_json)
+        return
     with connect_hosts(environment, "stead svc stop NAME") as hosts:
         hosts.refuse_if_in_fleet()  # Do not ask first.
         project, hosts.job_wait_s = hosts.project, wait_s
@@ -176,8 +186,12 @@ def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
                     host.send(StopService(name=name))
             kills.add_host(host)
         hosts.require_all_connected(f"{project.service} may still be running on that host")
-        show_outcome(
-            {"stopped": stopped, "killed": kills.lines},
-            f"{project.service} is stopped; to start it again: {project.format_command('up')}",
-            as_json=as_json,
-        )
+        show_stopped(project, stopped, kills.lines, as_json=as_json)
+
+
+def show_stopped(project: Project, hosts: list[str], kills: list[str], *, as_json: bool) -> None:
+    show_outcome(
+        {"stopped": hosts, "killed": kills},
+        f"{project.service} is stopped; to start it again: {project.format_command('up')}",
+        as_json=as_json,
+    )

@@ -33,6 +33,7 @@ lazy from stead.agent import (
     received_images,
     request_forwarding,
     supervisor_setup,
+    webhook_trial,
 )
 lazy from stead.project.agent import (
     addresses,
@@ -85,6 +86,7 @@ def iter_operations() -> Iterator[Operations]:
     yield cutover.OPERATIONS
     yield depot.OPERATIONS
     yield fleet_hosts.OPERATIONS
+    yield webhook_trial.OPERATIONS
 
 
 @cache

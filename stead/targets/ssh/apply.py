@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stead.apply.backup_keys import list_available_keys, refuse_if_new_key_would_be_lost
-from stead.apply.confirmation import confirm
+from stead.apply.confirmation import confirm_if_needed
 from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
 from stead.apply.main_flow import apply_to_target
@@ -25,6 +25,7 @@ from stead.apply.plan_inputs import plan_new_ring
 from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
+from stead.hosts.host import map_concurrently
 from stead.hosts.install import require_upgrades
 from stead.hosts.operations import ChooseAuthority
 from stead.plan.host_setup import HostSetup
@@ -40,8 +41,9 @@ from stead.targets.ssh.setup import Setup
 from stead.targets.ssh.setup_skipping import find_address_changes, find_settled_members
 from steadlib.cli.console import say
 from steadlib.errors import SteadError
+from supervisor.base.control.messages import Request
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
 
 
 class SshRing(Ring):
@@ -65,6 +67,11 @@ class SshRing(Ring):
                 connections.add_former_hosts([key])
                 connections.former_members[host.member_id] = key
         return state
+
+    def send_to_each[Reply](
+        self, member_ids: Iterable[str], request: Request[Reply]
+    ) -> list[Reply]:
+        return map_concurrently(member_ids, lambda member_id: self.send_to(member_id, request))
 
     def choose_certificate_authority(self, member_id: str, choice: ChooseAuthority) -> None:
         """Set the authority that issues the sites' TLS certificates, such as Let's Encrypt.
@@ -113,11 +120,11 @@ def open_target(
     fleet, connections, lines = setup.fleet, setup.connections, list[PlanLine]()
     connections.holds_fleet_mutex = options.holds_fleet_mutex
     if (member_ids := find_settled_members(setup, is_dry_run=options.dry_run)) is not None:
-        # No host is set up, and every apply uses the file's first host, so its mutexes suffice. A
-        # project logs in to all of its hosts anyway, and shares any of them with other owners.
-        locked = [connections.contact] if fleet.owner == FLEET_FILE else connections.usable
-        if not options.dry_run:
-            connections.acquire_both_mutexes(locked, "apply")
+        if fleet.owner != FLEET_FILE:  # It shares any of its hosts with other owners.
+            connections.lock_hosts_later(connections.usable)
+        elif not options.dry_run:
+            # No host is set up, and every apply uses the file's first host, so its mutexes suffice.
+            connections.acquire_both_mutexes([connections.contact], "apply")
     else:
         lines = set_up_hosts(setup, options)
         if not connections.contact:
@@ -197,10 +204,9 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
         # The user therefore confirms the deployed changes that this Git clone lacks.
         reverted_changes = options.clone.describe_reverted_changes(state.fleet.history)
     if lines and not options.as_json:
-        say(f"setting up the hosts of the fleet {fleet.name}")
+        say(f"setting up the hosts of {describe_subject(fleet.owner, fleet.name)}")
         show_plan_lines([*reverted_changes, *lines])
-    if not options.yes:
-        confirm([*reverted_changes, *lines], can_prompt=options.can_prompt)
+    confirm_if_needed([*reverted_changes, *lines], options)
     setup.run()
     return lines
 

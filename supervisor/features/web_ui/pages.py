@@ -25,14 +25,12 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, quote, urlencode
 
 from aiohttp import web
 from msgspec import Struct
 
-from steadlib.advice import add_environment
 from steadlib.errors import (
     DeniedError,
     LimitError,
@@ -66,7 +64,7 @@ from supervisor.features.web_base.context import (
     parse_number,
 )
 from supervisor.features.web_base.rendering import render_page, see_other, serve_static
-from supervisor.features.web_ui import configuration, group, live, logs, session
+from supervisor.features.web_ui import configuration, group, live, logs, project, session
 from supervisor.features.web_ui.actions import parse_action_form
 from supervisor.features.web_ui.fleet_status import read_fleet_status
 from supervisor.features.web_ui.group_counts import GroupCount, count_instances
@@ -78,7 +76,7 @@ from supervisor.features.web_ui.hosts import (
     summarize_hosts,
 )
 from supervisor.features.web_ui.session import set_cookie
-from supervisor.fleet.core.owner_lookup import read_selector
+from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.fleet.messages import FleetStatus
 from supervisor.gossip.membership.members import RingMember
 from supervisor.health.summaries import hosts_overview
@@ -183,11 +181,12 @@ async def _route(context: PageContext) -> web.StreamResponse:
             return await configuration.handle_request(context, name)
         case "GET", path if (page := _find_page(path)) is not None:
             template, values = await page(context)
+            group = path[1] if len(path) > 1 and path[0] in ("groups", "projects") else ""
             common = {
                 "operator": context.operator,
                 "here": context.request.path_qs,  # The URL to return to after an action.
                 "may": context.may_run,
-                "advise": partial(add_environment, selector=read_selector(context.host.records)),
+                "advise": choose_adviser(context.host.records, group),
                 "this_host": context.host.sys.member_id,
                 "elsewhere": _list_fallback_urls(context),
                 "done": await _fetch_outcome(context),
@@ -211,7 +210,7 @@ def _find_page(path: list[str]) -> Callable[[PageContext], Awaitable[Page]] | No
         case ["groups", name]:
             return lambda context: group.show(context, name)
         case ["projects", service]:
-            return lambda context: project_page.show(context, service)
+            return lambda context: show_project(context, service)
         case ["pipelines", origin, name]:
             return lambda context: pipeline_page.show(context, origin, name)
         case ["restore"]:
@@ -278,7 +277,9 @@ async def show_home(context: PageContext) -> Page:
         "declared": fleet.groups,
         "counts": group_list.counts,
         "other_drift": fleet.drift,
-        "projects": [service for service, _, _ in await load_projects(host)],
+        "projects": sorted(
+            {*project.list_projects(host), *(name for name, _, _ in await load_projects(host))}
+        ),
         "totals": hosts_overview.compute_totals(summaries, host.census),
         "zones": sorted({line.zone for line in summaries if line.zone}),
         "rollouts": rollout_groups[:PAGE_SIZE],
@@ -292,6 +293,12 @@ async def show_home(context: PageContext) -> Page:
         "chosen": host_filter,
         "more": "/?" + urlencode(next_page_params),
     }
+
+
+async def show_project(context: PageContext, service: str) -> Page:
+    if (declaration := project.list_projects(context.host).get(service)) is not None:
+        return await project.show(context, declaration)
+    return await project_page.show(context, service)
 
 
 def list_recent_changes(host: Host) -> list[ChangeLine]:

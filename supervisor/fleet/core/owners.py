@@ -39,11 +39,26 @@ def describe_owner(owner: str) -> str:
     return f"the project {project} ({environment})" if environment else f"the project {project}"
 
 
+def describe_subject(owner: str, ring: str) -> str:
+    """Return what an owner's commands act on. A ring without a key has no name."""
+    return f"the fleet {ring}".strip() if owner == FLEET_FILE else describe_owner(owner)
+
+
 def describe_revision(owner: str, revision: int) -> str:
-    subject = "the fleet" if owner == FLEET_FILE else describe_owner(owner)
-    return f"revision {revision} of {subject}"
+    return f"revision {revision} of {describe_subject(owner, ring='')}"
 
 
 def name_fact(fact: str, owner: str) -> str:
     """Return the name under which a host publishes a fact about one owner's declaration."""
     return fact if owner == FLEET_FILE else f"{fact}/{owner}"
+
+
+def name_application(owner: str) -> str:
+    """Return the service of a project's application, such as `shop-staging`."""
+    return owner.replace(".", "-")
+
+
+def format_command(owner: str, arguments: str) -> str:
+    """Return a command line for the directory of a project."""
+    environment = owner.partition(".")[2]
+    return f"stead {arguments} --env {environment}" if environment else f"stead {arguments}"

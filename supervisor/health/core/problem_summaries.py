@@ -185,4 +185,8 @@ def _build_problem(similar: Sequence[Observation], effects: Sequence[Observation
         text=cause.describe(),
         symptoms=tuple(dict.fromkeys(symptoms)),
         next_step=cause.first.next_step,
+        need=cause.first.need or "",
+        topic=cause.first.topic,
+        incident_topic=cause.first.incident_topic,
+        since=cause.first.since,
     )
