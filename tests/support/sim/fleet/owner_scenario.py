@@ -34,6 +34,7 @@ REFUSED: Final = 6
 GOSSIP_S: Final = 2.0  # The time in which a write reaches every host of a healthy ring.
 DETECTION_S: Final = 15.0  # The time in which the hosts notice that one of them is lost.
 FIRST_START_S: Final = 60.0
+STALE_PLAN: Final = f"stead config diff {PROXY_GROUP}"
 READER_ADVICE: Final = re.compile(r"or on one of these hosts: (h\d+)")
 PORT_ADVICE: Final = re.compile(r"next: give (\S+) another port")
 
@@ -113,6 +114,9 @@ class OwnerScenario:
         opens_site = not _list_restrictions(former) <= _list_restrictions(file)
         may_be_refused = opens_site and file.owner != FLEET_FILE and self._is_proxy_changing()
         result = self._apply(file, *arguments)
+        if STALE_PLAN in result.stderr:  # Another owner's rules have arrived since the plan.
+            self._fleet.wait(GOSSIP_S)
+            result = self._apply(self._files[file.owner], *arguments)
         if not has_own_change and not (may_be_refused and result.returncode == REFUSED):
             _require_code(file, result, 0)
 
