@@ -190,7 +190,8 @@ class OwnerScenario:
         obstacle, file = self._rng.choice(("bad", "frozen", "slow")), self._create_edit(stuck)
         self._fleet.note("scenario", f"makes the change {obstacle}")
         services = self._files[stuck].services.values() if obstacle == "frozen" else ()
-        frozen = [service.group for service in services]
+        # A service that has yet to start has no group to freeze.
+        frozen = [item.group for item in services if host.internals.census.members(item.group)]
         for group in frozen:
             run(host, "rollout", "freeze", group)
         file = self._editor.slow_down(file) if obstacle == "slow" else file
