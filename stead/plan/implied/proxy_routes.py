@@ -75,7 +75,8 @@ def _refuse_to_strand_routes(inputs: Inputs) -> None:
     leaving = former_hosts - inputs.hosts.get(WEB_SERVER, set())
     # A host keeps the proxy for the sites of a project.
     leaving -= list_proxy_hosts(state.fleet.other_declarations)
-    known = {*declaration.services, *inputs.fleet.services}
+    retained = (name for change in state.fleet.open_changes for name in change.removals)
+    known = {*declaration.services, *inputs.fleet.services, *retained}
     for group, facts in state.facts.groups.items():
         hosts = set(filter(state.is_reachable, leaving.intersection(facts.members)))
         is_foreign = group.partition(".")[0] not in known

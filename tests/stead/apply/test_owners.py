@@ -339,3 +339,13 @@ def test_the_status_of_a_project_follows_the_verdict(fleet):
     fleet.hosts[1].power_off()
     fleet.wait(120)
     assert list_failures() == [("host", "stead host remove root@h2")]
+
+
+def test_a_renamed_site_that_is_still_retained_does_not_count_as_another_owners(fleet):
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1"))
+    apply(fleet, FLEET_FILE, build_file("admin", BAD, hosts="h1"), "--wait", "0")
+
+    apply(fleet, FLEET_FILE, build_file("admin", NEWER, hosts="h1", domain=""))
+
+    fleet.until("the proxy has stopped", lambda: not list_running(fleet, WEB_SERVER))
+    assert list_running(fleet, "api") == []
