@@ -6,7 +6,8 @@ also be lost to a concurrent write, or to the rollback of another owner's change
 
 The proxy therefore also enforces the restrictions of the group's latest configuration, and in a
 ring with projects, those that the owners declare. These can only close a site further (see
-model/site_access.py).
+model/site_access.py). A new site also keeps them after its change has failed, because it goes on
+running while the proxy is rolled back.
 """
 
 from __future__ import annotations
@@ -47,32 +48,35 @@ class DeclaredRestrictions(SiteRestrictions):
         for document in documents:
             if document.owner != FLEET_FILE:
                 required += list_declared_restrictions(document.content.declaration)
-            elif len(documents) > 1:
-                required += _list_configured_restrictions(FleetView(self._host, document))
+            else:
+                view = FleetView(self._host, document)
+                sites = _list_guarded_sites(view, has_projects=len(documents) > 1)
+                required += _list_configured_restrictions(view, sites) if sites else ()
         return tuple(required)
 
 
-def _list_configured_restrictions(view: FleetView) -> tuple[Restriction, ...]:
-    """Return the restrictions of the fleet file, unless a failed change has taken them back."""
-    if not any(site.is_restricted for site in view.declaration.sites.values()):
-        return ()
+def _list_guarded_sites(view: FleetView, *, has_projects: bool) -> list[str]:
+    """Return the fleet file's restricted sites whose rules the proxy's configuration may lack."""
+    sites = [name for name, site in view.declaration.sites.items() if site.is_restricted]
+    if sites and (found := view.find_step(PROXY_GROUP)) is not None:
+        progress, _ = found
+        if progress.has_failed:
+            added = {step.service for step in progress.change.steps if step.is_addition}
+            return [name for name in sites if name in added]
+    return sites if has_projects else []
+
+
+def _list_configured_restrictions(view: FleetView, sites: list[str]) -> list[Restriction]:
+    """Return the restrictions that the fleet file gives these sites."""
     record = view.read_record(PROXY_GROUP)
-    if record.is_in_failed_change:
-        return ()
     if record.declared_config is not None:
-        sites = view.declaration.sites
-        return tuple(
-            item
-            for item in _read_restrictions(record.declared_config.text)
-            if item.service in sites and sites[item.service].is_restricted
-        )
+        declared = _read_restrictions(record.declared_config.text)
+        return [item for item in declared if item.service in sites]
     # The version that has the rules has yet to arrive, or has left the history.
     closed = {item.service for item in _read_restrictions(record.current_config.text)}
-    return tuple(
-        Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET)
-        for name, site in view.declaration.sites.items()
-        if site.is_restricted and name not in closed
-    )
+    return [
+        Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET) for name in sites if name not in closed
+    ]
 
 
 @lru_cache(maxsize=4)  # The proxy asks after every change of a member.

@@ -349,3 +349,16 @@ def test_a_renamed_site_that_is_still_retained_does_not_count_as_another_owners(
 
     fleet.until("the proxy has stopped", lambda: not list_running(fleet, WEB_SERVER))
     assert list_running(fleet, "api") == []
+
+
+def test_a_new_site_stays_closed_after_its_change_has_rolled_the_proxy_back(fleet):
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1"))
+    keys = "password = true"
+    _, admin = build_file("admin", NEWER, keys=keys).split("[service.")
+
+    text = build_file("api", BAD, hosts="h1", tables=f"[service.{admin}")
+    apply(fleet, FLEET_FILE, text, code=11)
+
+    fleet.until("the new site runs", lambda: list_running(fleet, "admin"))
+    fleet.wait(30)
+    assert read_rules(fleet, "admin") == {PASSWORD_KEY: NO_PASSWORD_YET}
