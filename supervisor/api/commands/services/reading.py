@@ -113,6 +113,8 @@ async def get_failed_output(host: Host, request: GetFailedOutput, _: ProgressCal
         return []  # Its secrets are unknown.
     query = LogQuery(hook=FAILED_LOG_NAME, since=request.since)
     logs, _available = find_logs(host.root.service(service.name) / "logs", query)
+    if not logs:
+        return []
     # This log is small, so it needs no thread.
     lines = [line for block in LogReader(logs, query).blocks() for line in block.lines]
     raw_lines = map(make_line_redactor(service), lines)
