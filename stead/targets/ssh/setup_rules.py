@@ -19,6 +19,7 @@ from steadlib.errors import ConflictError, UnavailableError
 from steadlib.version_check import require_supported_version
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
@@ -108,8 +109,8 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
                 host, f"belongs to the ring {min(others)}, not {ring}", next=ERASE_ADVICE
             )
         services = set(survey.system.services)
-        if survey.former_ring_keys:  # A removal may have stopped the host before its tunnel.
-            services.discard(NETWORK_SERVICE)
+        if survey.former_ring_keys:  # A removal may have stopped the host before these two.
+            services -= {NETWORK_SERVICE, WEB_SERVER}
         if not survey.ring_keys and (survey.runs_supervisor or services):
             raise ConflictError(
                 host, f"has a supervisor outside the ring {ring}", next=ERASE_ADVICE
