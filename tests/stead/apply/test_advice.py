@@ -101,6 +101,16 @@ def test_the_advice_after_a_rollback_deploys_the_release(fleet):
     assert serves(fleet, "web", word="new")
 
 
+def test_a_rollback_names_the_release_that_still_serves(fleet):
+    apply(fleet, GOOD)
+    crashing = build_file(
+        declare("web", 'word = "old"', ident=str(fleet.publish("t/web/2", CRASHES)))
+    )
+    assert re.search(
+        r"web 1/\d+ is still serving on 2 of 2", apply(fleet, crashing, code=11).stderr
+    )
+
+
 def test_the_advice_for_an_unconfirmed_removal_removes_the_service(fleet):
     apply(fleet, GOOD + declare("db"))
     options = re.findall(r"--[a-z-]+", apply(fleet, GOOD, code=6).stderr.splitlines()[-1])
