@@ -8,17 +8,23 @@ The proxy therefore also enforces the restrictions of the group's latest configu
 ring with projects, those that the owners declare. These can only close a site further (see
 model/site_access.py). A new site also keeps them after its change has failed, because it goes on
 running while the proxy is rolled back.
+
+Gossip may bring a member of a project's site before the revision that restricts it. The member
+therefore names that revision, and a proxy that lacks it keeps the site closed.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from typing import Final
 
 from steadlib.errors import SteadError
 from supervisor.api.host import Host
+from supervisor.fleet.core.document import Document
 from supervisor.fleet.core.group_comparison import read_table
-from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owner_lookup import choose_document, find_document, iter_documents
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.proxy_sharing import list_declared_restrictions
 from supervisor.fleet.fleet_view import FleetView
@@ -32,6 +38,8 @@ from supervisor.model.site_access import (
 )
 from supervisor.model.spec.spec import ServiceGroup
 
+MEMBERS_MAX: Final = 32  # A project has no more hosts, and a larger group must cost no more.
+
 
 class DeclaredRestrictions(SiteRestrictions):
     def __init__(self, host: Host) -> None:
@@ -39,8 +47,28 @@ class DeclaredRestrictions(SiteRestrictions):
 
     def list_required(self) -> tuple[Restriction, ...]:
         documents = list(iter_documents(self._host.records))
-        if not documents:
-            return ()
+        required = self._list_known(documents) if documents else []
+        known = {item.service for item in required}
+        unknown = (name for name in self._iter_sites_ahead(documents) if name not in known)
+        return (*required, *(Restriction(name, PASSWORD_KEY, NO_PASSWORD_YET) for name in unknown))
+
+    def find_restricting_revision(self, service: str) -> int:
+        document = find_document(self._host.records, service)
+        site = document.content.declaration.sites.get(service)
+        is_restricted = site is not None and site.is_restricted and document.owner != FLEET_FILE
+        return document.revision if is_restricted else 0
+
+    def _iter_sites_ahead(self, documents: Sequence[Document]) -> Iterator[str]:
+        """Yield the sites that are restricted in a revision which this host has yet to receive."""
+        for members in self._host.census.groups.values():
+            tables = (member.web for member in members[:MEMBERS_MAX] if member.web is not None)
+            if revision := max((table.restricted_in for table in tables), default=0):
+                service = members[0].group.service
+                document = choose_document(documents, service)
+                if document.owner == FLEET_FILE or document.revision < revision:
+                    yield service
+
+    def _list_known(self, documents: Sequence[Document]) -> list[Restriction]:
         required: list[Restriction] = []
         with suppress(SteadError):  # That version has yet to arrive, or is unreadable.
             latest = self._host.proposer.latest_config(ServiceGroup.parse(PROXY_GROUP))
@@ -52,7 +80,7 @@ class DeclaredRestrictions(SiteRestrictions):
                 view = FleetView(self._host, document)
                 sites = _list_guarded_sites(view, has_projects=len(documents) > 1)
                 required += _list_configured_restrictions(view, sites) if sites else ()
-        return tuple(required)
+        return required
 
 
 def _list_guarded_sites(view: FleetView, *, has_projects: bool) -> list[str]:

@@ -32,6 +32,10 @@ class SiteRestrictions:
     def list_required(self) -> tuple[Restriction, ...]:
         return ()
 
+    def find_restricting_revision(self, service: str) -> int:
+        """Return the revision of the project that restricts a site, or 0."""
+        return 0
+
 
 def get_password_path(service: str) -> tuple[str, ...]:
     return ("sites", service, PASSWORD_KEY)

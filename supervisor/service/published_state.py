@@ -234,8 +234,10 @@ class PublishedState:
         keeps_serving = run.prepared.plan.overlap and run.process.pid is not None
         cfg = run.applied_cfg if keeps_serving and run.applied_cfg else run.cfg
         member = build_own_member(service.host, service.spec, run.prepared, cfg)
-        if member.web is not None and self._split is not None:
-            member = dataclasses.replace(member, web=replace(member.web, split=self._split))
+        if member.web is not None:
+            revision = service.host.site_restrictions.find_restricting_revision(service.name)
+            web = replace(member.web, split=self._split, restricted_in=revision)
+            member = dataclasses.replace(member, web=web)
         state = machine.state if old_run is None else ServiceState.READY
         is_crash_looping = (
             machine.consecutive_failures >= CRASH_LOOP_FAILURES

@@ -59,7 +59,7 @@ class WebTable(Struct, frozen=True):
     """The domains and paths that the reverse proxy routes to a service.
 
     `port` is the exported port that receives the requests. `assets` pairs request paths with local
-    directories. Only the domains, the paths and the port are published to other hosts.
+    directories. Only the domains, the paths, the port and `restricted_in` reach other hosts.
     """
 
     domains: tuple[str, ...]
@@ -68,16 +68,21 @@ class WebTable(Struct, frozen=True):
     assets: tuple[tuple[str, str], ...] = ()
     split: TrafficSplit | None = None
     static: tuple[str, ...] = ()  # The URL paths of the static directories.
+    restricted_in: int = 0  # The revision of a project's declaration that restricts the site.
 
     def to_wire(self) -> dict[str, list[str] | int]:
-        return {"domains": list(self.domains), "paths": list(self.paths), "port": self.port}
+        optional = {"restricted_in": self.restricted_in} if self.restricted_in else {}
+        routes = {"domains": list(self.domains), "paths": list(self.paths)}
+        return {**routes, "port": self.port, **optional}
 
     @classmethod
     def from_wire(cls, value: object, subject: str) -> WebTable:
         """Parse a published table. Raise InputError if it is invalid."""
         fields = Fields(value, subject)
         table = read_web_table({key: fields.table.get(key) for key in KEYS}, subject)
-        return cls(table.domains, table.paths, fields.integer("port", maximum=65535))
+        port = fields.integer("port", maximum=65535)
+        restricted_in = fields.integer("restricted_in") if "restricted_in" in fields else 0
+        return cls(table.domains, table.paths, port, restricted_in=restricted_in)
 
 
 def has_web_table(cfg: Mapping[str, object]) -> bool:

@@ -362,3 +362,16 @@ def test_a_new_site_stays_closed_after_its_change_has_rolled_the_proxy_back(flee
     fleet.until("the new site runs", lambda: list_running(fleet, "admin"))
     fleet.wait(30)
     assert read_rules(fleet, "admin") == {PASSWORD_KEY: NO_PASSWORD_YET}
+
+
+@pytest.mark.parametrize("keys", ["password = true", 'allow-from = ["10.0.0.0/8"]', ""])
+def test_a_proxy_that_knows_only_the_member_of_a_restricted_site_keeps_it_closed(
+    fleet, monkeypatch, keys
+):
+    apply(fleet, "shop", build_file("shop", hosts="h1", keys=keys))
+    fleet.wait(5)
+    monkeypatch.setattr("supervisor.fleet.site_restrictions.iter_documents", lambda _: ())
+
+    required = fleet.hosts[1].internals.site_restrictions.list_required()
+
+    assert required == ((("shop", PASSWORD_KEY, NO_PASSWORD_YET),) if keys else ())
