@@ -47,9 +47,9 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
         # The certificate may have been issued just now, and be on its way to the proxies.
         status = ring.send(CheckFleetStatus(wait_s=wait_s))
     for problem in status.problems:
-        if problem.kind == ProblemKind.NOTICE:
+        if problem.kind == ProblemKind.NOTICE or _is_tolerated(problem, ring.owner):
             _warn_about(problem)
-    unmet = _list_unmet(status)
+    unmet = [item for item in _list_unmet(status) if not _is_tolerated(item, ring.owner)]
     if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
     if unmet:
@@ -67,7 +67,7 @@ def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
     if ring.owner != FLEET_FILE:
         for problem in filterfalse(is_failure, unmet):
             _warn_about(problem)
-        unmet = list(filter(is_failure, unmet))
+        unmet = [item for item in unmet if is_failure(item) and not _is_tolerated(item, ring.owner)]
     if unmet:
         raise _build_error(unmet, describe_revision(ring.owner, revision))
 
@@ -85,6 +85,11 @@ def await_operators(ring: Ring) -> None:
         next_step="start an unreachable host, or remove it with stead host remove HOST, and apply "
         "the file again; for any other, see stead ring operators",
     )
+
+
+def _is_tolerated(problem: Problem, owner: str) -> bool:
+    """Return whether a failure leaves a deployment successful, as a project's failed job does."""
+    return owner != FLEET_FILE and problem.kind == ProblemKind.JOB_FAILED
 
 
 def _warn_about(problem: Problem) -> None:

@@ -7,7 +7,7 @@ The second one has the servers that the plan binds, and the choices that the rin
 from __future__ import annotations
 
 import sys
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from typing import cast
 
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConfigError, ConflictError
+from steadlib.errors import ConfigError, ConflictError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.messages import FleetState, GetFleet
@@ -105,12 +105,26 @@ def deploy(
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
         connections.fleet = target.machines.fleet = fleet
-        _apply_with_required_values(checkout, target, fleet, options, state)
+        try:
+            _apply_with_required_values(checkout, target, fleet, options, state)
+        except SteadError:
+            _save_published_hosts(checkout, target, fleet, state)
+            raise
         checkout.save()
         watch_first_starts(project, connections, target.ring, state)
         change.finish(state)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+
+
+def _save_published_hosts(
+    checkout: ProjectDirectory, target: Target, fleet: FleetFile, earlier: RingState
+) -> None:
+    """Save the file if the ring has taken its other hosts, which the next command must not undo."""
+    with suppress(SteadError):
+        declared = target.ring.send(GetFleet()).declaration.hosts.keys()
+        if declared == fleet.hosts.keys() != earlier.fleet.declaration.hosts.keys():
+            checkout.save()
 
 
 def _pin_running_releases(
