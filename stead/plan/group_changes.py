@@ -26,8 +26,7 @@ with `is_removal` needs the user's confirmation, even if it deletes nothing.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Final
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace

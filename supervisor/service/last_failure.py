@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 # full configuration dump.
 FAILED_START_MAX: Final = 64 * KIB
 CAUSE_LINES: Final = 15  # How far from the end of the output an error message still explains it.
+QUOTE_FILE: Final = ".failed-quote"
 TRACE_LINES: Final = 60  # The number of trailing output lines searched for the cause of a crash.
 
 
@@ -126,6 +127,22 @@ class StartLog(ServicePart):
                 release=release,
                 reason=reason,
             )
+            save_quote(prepared.service_dir / "logs", self.last_lines(CAUSE_LINES), clock.wall())
+
+
+def save_quote(logs_dir: Path, lines: list[str], at: float) -> None:
+    """Keep a failed start's redacted lines. After a rollback, its secrets are no longer known."""
+    with suppress(SteadError, OSError):
+        text = "\n".join([repr(at), *lines])
+        write_atomic(logs_dir / QUOTE_FILE, text.encode(errors="replace"), mode=0o640)
+
+
+def read_quote(logs_dir: Path, since: float) -> list[str]:
+    """Return the lines of `save_quote`, unless that start has failed before a Unix time."""
+    with suppress(OSError, ValueError):
+        at, *lines = (logs_dir / QUOTE_FILE).read_text().split("\n")
+        return lines if float(at) >= since else []
+    return []
 
 
 def strip_supervisor_notes(lines: list[str], log_name: str) -> list[str]:

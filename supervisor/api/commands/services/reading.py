@@ -15,7 +15,7 @@ from typing import Final
 from hart.config.redacted import redact_url_passwords
 from steadlib.background import run_in_thread
 from steadlib.errors import DeniedError, NotFoundError
-from steadlib.limits import KIB, LOG_QUOTE_CHARS
+from steadlib.limits import KIB
 from steadlib.messages import to_plain
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.commands.handlers import handler
@@ -23,19 +23,16 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.base.control.names import parse_service_name
-from supervisor.base.crash_output import strip_stack_trace
 from supervisor.base.journal import history
-from supervisor.base.text import shorten_line
 from supervisor.holder.log_writer import format_timestamp
 from supervisor.model.messages.logs import (
     GetFailedOutput,
     GetJournal,
     GetLogs,
-    LogQuery,
     StreamedLine,
 )
 from supervisor.service.instance import Service
-from supervisor.service.last_failure import CAUSE_LINES
+from supervisor.service.last_failure import read_quote
 from supervisor.service.logs.line import LogLine
 from supervisor.service.logs.query import (
     LogReader,
@@ -43,7 +40,7 @@ from supervisor.service.logs.query import (
     find_logs,
     select_named_process,
 )
-from supervisor.service.logs.reader import FAILED_LOG_NAME, FOLLOW_POLL_S, strip_timestamp
+from supervisor.service.logs.reader import FOLLOW_POLL_S, strip_timestamp
 
 JOURNAL_LINES: Final = 20_000  # The maximum number of journal lines sent to another host.
 BATCH_BYTES: Final = 256 * KIB  # The approximate size of one batch of log or journal lines.
@@ -109,19 +106,9 @@ async def stream_logs(host: Host, request: GetLogs, _: ProgressCallback) -> Asyn
 
 @handler()
 async def get_failed_output(host: Host, request: GetFailedOutput, _: ProgressCallback) -> list[str]:
-    if (service := host.services.get(request.name)) is None:
-        return []  # Its secrets are unknown.
-    query = LogQuery(hook=FAILED_LOG_NAME, since=request.since)
-    logs, _available = find_logs(host.root.service(service.name) / "logs", query)
-    if not logs:
+    if request.name not in host.services:
         return []
-    # This log is small, so it needs no thread.
-    lines = [line for block in LogReader(logs, query).blocks() for line in block.lines]
-    raw_lines = map(make_line_redactor(service), lines)
-    texts = (strip_timestamp(raw).decode(errors="replace").rstrip() for raw in raw_lines)
-    output = [text for text in texts if text and not text.startswith(("# ", WITHHELD_NOTICE))]
-    tail = strip_stack_trace(output, CAUSE_LINES)[-CAUSE_LINES:]
-    return [shorten_line(text, LOG_QUOTE_CHARS) for text in tail]
+    return read_quote(host.root.service(request.name) / "logs", request.since)
 
 
 async def _stream_lines(reader: LogReader, service: Service | None) -> AsyncGenerator[object]:
