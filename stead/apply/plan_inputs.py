@@ -77,9 +77,7 @@ def build_fleet(
     if any(ring_checks.find_reference_errors(written, state)):
         # This raises one error that also lists the file's other mistakes.
         review_file(written, state, target.setup, is_rollback=options.is_rollback)
-    projects = fetch_projects(target.ring, written, state, is_dry_run=options.dry_run)
-    if not options.is_rollback:
-        check_projects(written, projects)
+    projects = read_projects(target, written, state, options)
     fleet = choose_versions(prepare_backups(target, written, state, options), state)
     releases = find_releases(target, fleet, state, options)
     was_released = target.logins is not None and target.logins.lock_hosts_again()
@@ -89,8 +87,20 @@ def build_fleet(
             state.list_reachable() != earlier.list_reachable()
         ):  # A lost host takes its secrets along.
             fleet = choose_versions(prepare_backups(target, written, state, options), state)
+    if was_released:
+        projects = read_projects(target, written, state, options)
     fleet = fleet.with_releases(releases.idents)
     return BuiltFleet(fleet=fleet, releases=releases, state=state, projects=projects)
+
+
+def read_projects(
+    target: Target, written: FleetFile, state: RingState, options: ApplyOptions
+) -> Sequence[ProjectFacts]:
+    """Return the projects that the file takes over. Refuse it if it would cause a loss."""
+    projects = fetch_projects(target.ring, written, state, is_dry_run=options.dry_run)
+    if not options.is_rollback:
+        check_projects(written, projects)
+    return projects
 
 
 def prepare_backups(

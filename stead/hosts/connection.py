@@ -94,7 +94,7 @@ class Agent:
         self.id = hello.id
         self.supports_replaced_data = REPLACED_DATA in hello.abilities
         self._sign: SignForAgent = lambda *_: b""
-        # The agent keeps each lock until it exits, and would wait for itself if it took one twice.
+        # The agent would wait for itself if it took one of its locks twice.
         self.locked_paths: set[str] = set()
 
     def offer_signing(self, sign: SignForAgent) -> None:

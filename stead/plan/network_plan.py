@@ -28,7 +28,7 @@ from steadlib.errors import ConflictError, FormatError
 from supervisor.features.private_network.rules import Network, NetworkConfig
 from supervisor.fleet.core.declaration import Declaration, parse_spec
 from supervisor.fleet.core.document import FORMAT
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.messages import build_format_error
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import FLEET_NETWORK, NETWORK_GROUP, NETWORK_SERVICE
@@ -61,7 +61,7 @@ def read_config(state: RingState) -> NetworkConfig:
 
 def name_network(owner: str) -> str:
     """Return the name of an owner's network. A project's is that of its application."""
-    return FLEET_NETWORK if owner == FLEET_FILE else owner.replace(".", "-")
+    return FLEET_NETWORK if owner == FLEET_FILE else name_application(owner)
 
 
 def get_network(config: NetworkConfig, owner: str) -> Network:

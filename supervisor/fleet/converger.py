@@ -32,7 +32,7 @@ from msgspec.structs import replace
 from hart.installed.c_library import get_host_glibc
 from hart.target import host_target
 from steadlib import about
-from steadlib.errors import ConflictError, SteadError, with_next
+from steadlib.errors import ConflictError, InputError, SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
@@ -126,6 +126,8 @@ class Converger(HostPart):
         host = self._host
         if host.records.get(get_declaration_key(self.owner)) is None and not self.report.revision:
             return self.claimed_roles != self.report.claimed_roles
+        if self.owner != FLEET_FILE and not self._may_be_concerned():
+            return False
         specs = [
             (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
@@ -184,6 +186,12 @@ class Converger(HostPart):
             driver.end_tasks()
         self._proxy.end_tasks()
         return report
+
+    def _may_be_concerned(self) -> bool:
+        try:
+            return self.is_concerned(read_document(self._host.records, self.owner))
+        except InputError:
+            return True  # A pass reports that.
 
     def is_concerned(self, document: Document) -> bool:
         """Return whether this host follows a declaration. A project costs other hosts nothing."""

@@ -90,10 +90,13 @@ class HostSetup:
         if inputs == self._inputs:
             return
         may_add_users = has_role and self._host.can_switch_user
-        is_listed_by_others = any(
-            other.list_roles(self._host.sys.member_id) for other in view.other_declarations
+        has_other_role = any(
+            other.list_roles(
+                self._host.sys.member_id, self._memories.get(other.owner).current.claimed_roles
+            )
+            for other in view.other_declarations
         )
-        provides_accounts = may_add_users or (is_listed_by_others and self._host.can_switch_user)
+        provides_accounts = may_add_users or (has_other_role and self._host.can_switch_user)
         self._host.depots.use_account_provider(provide_account if provides_accounts else None)
         if declaration.services:  # A file that was emptied by mistake must not revoke every key.
             removed = [text for text in memory.current.origin_keys if text not in keys]

@@ -1,17 +1,22 @@
 """Run one instance of a host part for each owner, the fleet file or a project's environment.
 
-Each instance has its own task, so a slow depot or check of one owner delays no other.
+Each instance has its own task, so one owner's slow depot, slow check or error delays no other.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
+from typing import Final
 
 from supervisor.api.host import Host
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.owner_lookup import list_owners
+from supervisor.fleet.core.owners import describe_owner
+from supervisor.service.manager import isolate_errors
+
+RESTART_DELAY_S: Final = 1.0
 
 
 class OwnerParts[Part: HostPart](HostPart):
@@ -25,11 +30,8 @@ class OwnerParts[Part: HostPart](HostPart):
     def __iter__(self) -> Iterator[Part]:
         return iter(list(self._parts.values()))
 
-    def _list_owners(self) -> list[str]:
-        return list_owners(self._host.records)
-
     def _add_new_owners(self) -> None:
-        for owner in self._list_owners():
+        for owner in list_owners(self._host.records):
             if owner not in self._parts:
                 self._parts[owner] = self._create(owner)
 
@@ -50,5 +52,15 @@ class OwnerParts[Part: HostPart](HostPart):
                 self._add_new_owners()
                 for owner in sorted(self._parts.keys() - running):
                     running.add(owner)
-                    tasks.create_task(self._parts[owner].run(), name=f"{self.name} {owner}".strip())
+                    tasks.create_task(
+                        self._keep_running(owner), name=f"{self.name} {owner}".strip()
+                    )
                 await changes.wait_until_due()
+
+    async def _keep_running(self, owner: str) -> None:
+        """Run an instance, and again after an unexpected error, which must not stop the others."""
+        while True:
+            with isolate_errors(self._host, self.name, describe_owner(owner)):
+                await self._parts[owner].run()
+                return
+            await asyncio.sleep(RESTART_DELAY_S)

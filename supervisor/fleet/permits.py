@@ -188,13 +188,17 @@ def collect(host: Host) -> None:
     offered: dict[str, list[Approval]] = {}
     for content in (item.content for item in iter_documents(host.records)):
         for permit in content.permits:
-            if claim in permit.intent.allowed and trust.is_approved(permit):
-                offered.setdefault(get_key_group(permit.intent.key), []).append(permit)
-    collected = {
-        group: permits[-1]
-        for group, permits in offered.items()
-        if prover.permits.get(group) not in permits
-    }
+            group = get_key_group(permit.intent.key)
+            if claim in permit.intent.allowed:
+                offered.setdefault(group, []).append(permit)
+    collected = {}
+    for group, permits in offered.items():
+        stored = prover.permits.get(group)
+        if permits == [stored]:
+            continue  # This spares most passes the check of a signature.
+        valid = list(filter(trust.is_approved, permits))
+        if valid and stored not in valid:
+            collected[group] = valid[-1]
     if collected:
         prover.store_permits({**prover.permits, **collected})
         host.ring.publish()

@@ -16,6 +16,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.entrances import Entrances
+from supervisor.fleet.core.owner_lookup import list_owners
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
@@ -74,7 +75,9 @@ async def check_status(host: Host, request: CheckFleetStatus, say: ProgressCallb
     last_progress = ""
     while True:
         view = read_view(host, request.owner, say)
-        reports = await host.parts[Checkers].get(view.owner).collect(view)
+        reports = {}
+        if view.owner in list_owners(host.records):
+            reports = await host.parts[Checkers].get(view.owner).collect(view)
         status = await build_status(read_view(host, view.owner), reports)
         unmet = [problem for problem in status.problems if is_unmet(problem)]
         if not unmet or not all(map(may_pass, unmet)) or clock.now() - began_at >= request.wait_s:

@@ -62,7 +62,8 @@ def test_every_page_template_has_a_url_to_check() -> None:
         if re.search(r'{% extends "(fleet|live_page).html" %}', template.read_text())
     }
     # The first is a layout. The second needs a lost host, so tests/browser/ checks it.
-    page_templates -= {"live_page", "unknown_service"}
+    # The third needs a declaration, so tests/supervisor/features/web_ui/test_project.py checks it.
+    page_templates -= {"live_page", "unknown_service", "declared_project"}
     assert page_templates == {name.partition("-")[0] for name in PAGE_URLS}
 
 

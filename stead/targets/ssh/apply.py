@@ -56,6 +56,7 @@ class SshRing(Ring):
 
     def fetch_state(self, aws_roles: Iterable[str] = ()) -> RingState:
         state, connections = super().fetch_state(aws_roles), self._connections
+        connections.has_projects |= bool(state.fleet.other_declarations)
         if connections.cloud is not None:
             hosts = connections.identify_hosts(state.fleet).values()
             self._instance_members = {host.member_id for host in hosts}

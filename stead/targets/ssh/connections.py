@@ -12,7 +12,7 @@ A command that changes hosts takes two mutexes on each host that it uses, always
    It is taken before the command reads
    what it acts on, and is held until the command ends, also across an upgrade or a purge.
 2. The host's own mutex also keeps out other owners and `stead sup uninstall`. It ends with the
-   agent. An apply releases it while it builds, and while it waits for its change.
+   agent. In a ring with projects, an apply releases it while it builds or waits for its change.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from stead.hosts.connection import Agent
 from stead.hosts.host import HostConnection, is_set_up, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Forward, Lock, Unlock
-from stead.hosts.protocol import get_fleet_lock_path
+from stead.hosts.protocol import LOCK_PATH, get_fleet_lock_path
 from stead.hosts.signing import sign_forwarded
 from stead.hosts.ssh import Ssh, is_interactive
 from stead.plan.ring_state import RingState
@@ -100,6 +100,7 @@ class Connections(ExitStack):
         self._lock_holders: list[Agent] = []
         self._locked_entries: list[str] = []  # The hosts whose own mutexes the command has taken.
         self._are_hosts_released = False
+        self.has_projects = fleet.owner != FLEET_FILE  # Only the ring knows it for a fleet file.
         self.callback(self.release_fleet_mutex)
         self.callback(map_concurrently, self._agents.values(), HostConnection.close)
 
@@ -290,7 +291,7 @@ class Connections(ExitStack):
         return f"{title} by {get_deployer_name(self.fleet.directory)}"
 
     def acquire_both_mutexes(self, entries: Collection[str], command: str) -> None:
-        """Take the fleet's mutex and the hosts' own until the command exits, in that order."""
+        """Take the fleet's mutex and then the hosts' own."""
         self.acquire_fleet_mutex(entries, command)
         self._lock_hosts(entries, command)
 
@@ -299,24 +300,35 @@ class Connections(ExitStack):
         self._locked_entries, self._are_hosts_released = list(entries), True
 
     def release_hosts(self) -> None:
-        """Let other owners change the hosts meanwhile. The fleet's mutex stays."""
+        """Let other owners change the hosts meanwhile. The fleet's mutex stays.
+
+        A ring without projects keeps its hosts locked, because only that stops a 0.5.0 command.
+        """
 
         def release(entry: str) -> None:
             with suppress(SteadError):  # A lost agent holds nothing, and an older one keeps it.
-                self.open_agent(entry).call(Unlock())
+                host = self.open_agent(entry)
+                host.call(Unlock())
+                host.locked_paths.discard(LOCK_PATH)
 
-        if not self._are_hosts_released:
+        if self.has_projects and not self._are_hosts_released:
             map_concurrently(self._locked_entries, release)
             self._are_hosts_released = True
 
     def lock_hosts_again(self) -> bool:
-        """Undo `release_hosts`, and return whether another owner may have changed the ring."""
-        was_released = self._are_hosts_released
-        if was_released:
-            self._lock_hosts(
-                [key for key in self._locked_entries if key not in self.failures], "apply"
-            )
-        return was_released
+        """Undo `release_hosts`, and return whether another owner may have changed the ring.
+
+        A host that has been lost meanwhile is given up, as in any other step.
+        """
+        if not self._are_hosts_released:
+            return False
+        self._are_hosts_released = False
+        entries = [entry for entry in self._locked_entries if entry not in self.failures]
+        self.try_each(self.open_agent, entries)
+        reachable = (entry for entry in entries if entry not in self.failures)
+        for entry in sorted(reachable, key=lambda entry: self.open_agent(entry).id):
+            self.try_each(lambda key: self._lock_host(self.open_agent(key), "apply"), [entry])
+        return True
 
     def _lock_hosts(self, entries: Collection[str], command: str) -> None:
         self._locked_entries, self._are_hosts_released = list(entries), False
@@ -329,7 +341,12 @@ class Connections(ExitStack):
                     next="list it once; if they are clones of the same disk, reinstall one",
                 )
         for host in hosts:
+            self._lock_host(host, command)
+
+    def _lock_host(self, host: HostConnection, command: str) -> None:
+        if LOCK_PATH not in host.locked_paths:
             host.call(Lock(self._describe_holder(command)), told=host.say)
+            host.locked_paths.add(LOCK_PATH)
 
     def choose_contact(self, entries: Iterable[str], *, is_quiet: bool = False) -> None:
         """Make the first host that responds the contact, or raise the last host's error."""

@@ -18,7 +18,7 @@ from steadlib.advice import adapt_for_project, add_environment
 from steadlib.errors import InputError
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.document import Document, build_empty_document, read_document
-from supervisor.fleet.core.owners import FLEET_FILE, is_owner
+from supervisor.fleet.core.owners import FLEET_FILE, is_owner, name_application
 from supervisor.gossip.records.records import Records
 from supervisor.model.lock.scopes import PROJECT_PREFIX
 
@@ -84,5 +84,5 @@ def choose_adviser(records: Records, group: str = "") -> Callable[[str], str]:
     owner, entries = document.owner, document.content.declaration.hosts
     if owner == FLEET_FILE:
         return partial(add_environment, selector=read_selector(records))
-    application, environment = owner.replace(".", "-"), owner.partition(".")[2]
+    application, environment = name_application(owner), owner.partition(".")[2]
     return partial(adapt_for_project, service=application, environment=environment, entries=entries)

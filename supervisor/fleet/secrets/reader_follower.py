@@ -17,12 +17,13 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from steadlib.errors import SteadError, with_next
+from steadlib.errors import InputError, SteadError, with_next
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.document import read_document
+from supervisor.fleet.core.owner_lookup import list_owners
 from supervisor.fleet.secrets.certificate_authority import AuthoritySwitcher
 from supervisor.fleet.secrets.reader_additions import add_readers
 from supervisor.fleet.secrets.reader_consents import Consent, ConsentFile
@@ -64,7 +65,10 @@ class ReaderFollower(HostPart):
     async def _step(self) -> bool:
         """Do what is possible now, and return whether to check again soon."""
         host = self._host
-        documents = list(iter_documents(host.records))
+        try:  # What an unreadable declaration has staged or shares must not count as unused.
+            documents = [read_document(host.records, owner) for owner in list_owners(host.records)]
+        except InputError:
+            return False  # Its converger reports it.
         declarations = [document.content.declaration for document in documents]
         for consent in self._list_valid_consents():
             try:

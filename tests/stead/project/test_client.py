@@ -11,10 +11,10 @@ from typing import get_type_hints
 
 import pytest
 
+from stead.cli import project
 from stead.hosts.connection import Agent
 from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, WriteFile
 from stead.hosts.protocol import Operation
-from stead.project import cli
 from stead.project.agent.main import iter_operations, load_handlers
 from steadlib.errors import FormatError, NotFoundError, StorageError
 
@@ -50,7 +50,9 @@ def import_without_linux(*modules: str) -> str:
 
 @pytest.mark.slow
 def test_client_imports_no_linux_only_modules() -> None:
-    modules = {module.name for module in pkgutil.iter_modules(cli.__path__, "stead.cli.project.")}
+    modules = {
+        module.name for module in pkgutil.iter_modules(project.__path__, "stead.cli.project.")
+    }
     assert "stead.cli.project.up" in modules
     assert import_without_linux(*modules - {"stead.cli.project.agent"}) == ""
     assert "ModuleNotFoundError" in import_without_linux("supervisor.daemon"), (

@@ -139,7 +139,9 @@ class NotifyingHost:
             settings=SimpleNamespace(http=SimpleNamespace(key="")),
             group_configs=SimpleNamespace(list_group_names=list),
             ring=SimpleNamespace(members=[self.peer]),
-            records=SimpleNamespace(get=lambda _: None, find_members_with_fact=lambda _: set()),
+            records=SimpleNamespace(
+                get=lambda _: None, keys=lambda _: [], find_members_with_fact=lambda _: set()
+            ),
             census=SimpleNamespace(groups={}),
             journal=SimpleNamespace(
                 write=lambda _, __, because, **___: self.journal.append(because)

@@ -70,7 +70,8 @@ def test_tunnel_is_used_only_between_users_and_for_listed_groups() -> None:
         (FLEET_NETWORK, IDS, ["web.default"], False, ADDRESSES[2:]),
         (FLEET_NETWORK, IDS[1:], [], True, []),  # The links of this host are untested.
         (FLEET_NETWORK, IDS[:1], [], True, []),  # So are those of the member's host.
-        ("web", IDS, [], True, []),
+        ("web", IDS, [], True, ADDRESSES[1:2]),  # A project's network counts like the fleet's.
+        ("web", IDS[1:], [], True, []),
     ],
 )
 def test_a_member_of_a_fleet_is_reached_at_the_address_that_its_process_has(
