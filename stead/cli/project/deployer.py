@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from stead.cli.project import deployer_keys
 from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
@@ -16,6 +15,7 @@ from steadlib.cli.console import show_outcome, show_rows
 from steadlib.cli.options import json_option
 from steadlib.errors import NotFoundError
 from steadlib.spelling import did_you_mean
+lazy from stead.cli.project import deployer_keys
 
 
 @declare.command("deployer list", "List the users and CI jobs whose packages the hosts trust")

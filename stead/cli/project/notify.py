@@ -11,7 +11,6 @@ from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.cli.project.variable_input import read_secret
-from stead.cli.project.webhook import change_webhook, show_webhook
 from stead.environments import format_project_command
 from stead.files import project_directory
 from stead.hosts.confirmation import confirm_plan
@@ -27,6 +26,7 @@ from steadlib.cli.options import json_option
 from supervisor.features.notifications.core.chat import PayloadFormat, with_format
 from supervisor.features.notifications.message import SECRET_VARIABLE, validate_webhook_url
 from supervisor.model.secrets.webhook import SECRETS_GROUP, SIGNING_SECRET_NAME, URL_SECRET_NAME
+lazy from stead.cli.project.webhook import change_webhook, show_webhook
 
 
 @declare.command(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
-from stead.cli.project.site_rules import change_rule, require_domains, require_password_setting
 from stead.files import project_directory
 from stead.hosts import site_commands
 from stead.project.health import inside
@@ -16,6 +15,7 @@ from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 from supervisor.model.site_access import PASSWORD_KEY, hash_password
+lazy from stead.cli.project.site_rules import change_rule, require_domains, require_password_setting
 
 
 @declare.command(

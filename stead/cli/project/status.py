@@ -5,7 +5,6 @@ from __future__ import annotations
 from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts, no_service_argument
 from stead.cli.project.options import env_option
-from stead.cli.project.status_gathering import fetch_report
 from stead.cli.project.status_report import StatusReport, StatusRow, show_report
 from stead.files import project_directory
 from stead.project.health.examination import (
@@ -31,6 +30,7 @@ from supervisor.model.messages.deploy import GetRollout, RolloutState
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 from supervisor.model.secrets import webhook
 from supervisor.model.verdict import Level
+lazy from stead.cli.project.status_gathering import fetch_report
 
 
 @declare.command(

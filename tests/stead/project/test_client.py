@@ -3,6 +3,7 @@
 The agent is the process that performs operations on a host. `Agent(None)` starts one locally.
 """
 
+import importlib
 import pkgutil
 import subprocess
 import sys
@@ -18,8 +19,12 @@ from stead.hosts.protocol import Operation
 from stead.project.agent.main import iter_operations, load_handlers
 from steadlib.errors import FormatError, NotFoundError, StorageError
 
+SUPERVISING = ("supervisor.holder", "supervisor.api.host", "stead.project.agent")
+# The planner of `stead apply` reads plans and packages with these. A command loads it on demand.
+PLANNING = ("ctypes", "builder")
+
 # This script imports modules in a simulated macOS. It removes the Linux-only APIs, and blocks the
-# modules that supervise, build or call the C library.
+# modules in its first argument.
 WITHOUT_LINUX = """
 import importlib, os, select, signal, socket, sys, time
 for module, names in {
@@ -30,22 +35,21 @@ for module, names in {
 }.items():
     for name in names.split():
         vars(module).pop(name, None)
-for name in ("ctypes", "builder", "supervisor.holder", "supervisor.api.host", "stead.project.agent"):
+for name in sys.argv[1].split():
     sys.modules[name] = None
 def no_proc(event, arguments):
     if event == "open" and str(arguments[0]).startswith(("/proc", "/sys")):
         raise RuntimeError(arguments[0])
 sys.addaudithook(no_proc)
-for name in sys.argv[1:]:
+for name in sys.argv[2:]:
     importlib.import_module(name)
 """  # noqa: E501
 
 
-def import_without_linux(*modules: str) -> str:
+def import_without_linux(*modules: str, blocked=SUPERVISING + PLANNING) -> str:
     """Import modules in a simulated macOS, and return the error output."""
-    return subprocess.run(
-        [sys.executable, "-c", WITHOUT_LINUX, *modules], capture_output=True, text=True, check=False
-    ).stderr
+    command = [sys.executable, "-c", WITHOUT_LINUX, " ".join(blocked), *modules]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
 
 @pytest.mark.slow
@@ -53,8 +57,11 @@ def test_client_imports_no_linux_only_modules() -> None:
     modules = {
         module.name for module in pkgutil.iter_modules(project.__path__, "stead.cli.project.")
     }
-    assert "stead.cli.project.up" in modules
-    assert import_without_linux(*modules - {"stead.cli.project.agent"}) == ""
+    modules -= {"stead.cli.project.agent"}
+    commands = {name for name in modules if "declare" in vars(importlib.import_module(name))}
+    assert {"stead.cli.project.up", "stead.cli.project.status"} <= commands
+    assert import_without_linux(*commands, "stead.cli.project.reboot") == ""
+    assert import_without_linux(*modules, blocked=SUPERVISING) == ""
     assert "ModuleNotFoundError" in import_without_linux("supervisor.daemon"), (
         "a Linux-only module must fail to import"
     )

@@ -35,7 +35,9 @@ def held(monkeypatch):
             for lock in own_locks:
                 locks.remove(lock)
 
-        return SimpleNamespace(id=host_id, call=call, close=close, say=print, offer_signing=id)
+        return SimpleNamespace(
+            id=host_id, call=call, close=close, say=print, offer_signing=id, locked_paths=set()
+        )
 
     monkeypatch.setattr(Ssh, "become_root", lambda _: None)
     monkeypatch.setattr(Ssh, "close", lambda _: None)
