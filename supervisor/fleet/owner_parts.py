@@ -14,7 +14,7 @@ from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.owner_lookup import list_owners
 from supervisor.fleet.core.owners import describe_owner
-from supervisor.service.manager import isolate_errors
+from supervisor.service import error_isolation
 
 RESTART_DELAY_S: Final = 1.0
 
@@ -60,7 +60,8 @@ class OwnerParts[Part: HostPart](HostPart):
     async def _keep_running(self, owner: str) -> None:
         """Run an instance, and again after an unexpected error, which must not stop the others."""
         while True:
-            with isolate_errors(self._host, self.name, describe_owner(owner)):
-                await self._parts[owner].run()
-                return
+            try:
+                return await self._parts[owner].run()
+            except Exception as error:  # noqa: BLE001  The other owners' instances must keep running.
+                error_isolation.report(self._host, self.name, describe_owner(owner), error)
             await asyncio.sleep(RESTART_DELAY_S)
