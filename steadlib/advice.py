@@ -32,7 +32,8 @@ PROJECT_PHRASES: Final = (
     (r"stead logs SERVICE(?![\w-])(?!\.\w)", "stead logs"),
     (r"stead logs web-server(?![\w-])", "stead logs --web-server"),
     (r"stead logs (SERVICE-[\w-]+)", r"stead --on HOST svc logs \1"),
-    (r"(stead (?:backup|restore|password|maintenance o(?:n|ff))) --service [\w-]+", r"\1"),
+    (r"(stead (?:backup|restore|password|maintenance o(?:n|ff)))(?: --service [\w-]+)+", r"\1"),
+    (r", or add --force to keep data with which the application fails", ""),
     (r'\bin \[config\."SERVICE\.default"\.env\]', "with stead set"),
     (r"\b(in|to|from) \[(?:fleet|hosts|service\.SERVICE)\]", r"\1 stead.toml"),
     (r"(?<![\w@.:/-])@(?=\w)", ""),  # The entry of an SSH alias begins with this mark.

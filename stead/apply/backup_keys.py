@@ -2,13 +2,18 @@
 
 No host has the fleet's key, so a host can read only the backups of its own services. The ring knows
 the key by its *fingerprint*, which is the name of the secret that holds a service's key.
+
+All services of a project use the project's key itself, so its hosts can give it to each machine
+that deploys. A key in the environment may also be a fleet's, so a project derives its own from it.
+
+`fleet` is always a backup name (see files/backup_and_data_settings.py).
 """
 
 from __future__ import annotations
 
 import hmac
 
-from stead.files.backup_and_data_settings import PLACE_SUFFIX
+from stead.files.backup_and_data_settings import format_location, is_of_project, name_directory
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
 from stead.hosts.local_backup_keys import (
     KEY_VARIABLE,
@@ -20,7 +25,7 @@ from stead.hosts.local_backup_keys import (
     save_local_key,
 )
 from steadlib.cli.console import say
-from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 
 
 def _derive(fleet_key: str, purpose: str) -> str:
@@ -35,30 +40,53 @@ def derive_service_key(fleet_key: str, service: str) -> str:
     return _derive(fleet_key, f"service {service}")
 
 
+def choose_service_key(fleet: str, fleet_key: str, service: str) -> str:
+    return fleet_key if is_of_project(fleet) else derive_service_key(fleet_key, service)
+
+
 def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
     """Return the keys in the variable, or else the stored ones, newest first."""
-    if supplied := read_supplied_keys():
+    supplied = read_supplied_keys()
+    if is_of_project(fleet):  # The variable may also have the contents of the project's key file.
+        derived = [_derive(key, f"project {fleet}") for key in supplied]
+        return list(dict.fromkeys([*derived, *supplied, *read_local_keys(name_directory(fleet))]))
+    if supplied:
         return supplied
-    stored = filter(None, [stack_key, *read_local_keys(fleet + PLACE_SUFFIX)])
+    stored = filter(None, [stack_key, *read_local_keys(name_directory(fleet))])
     return list(dict.fromkeys(stored))
 
 
+def can_keep_new_key(fleet: FleetFile) -> bool:
+    """Return whether a key that is generated now would last as long as the backups."""
+    place = fleet.backups.place
+    if is_of_project(fleet.backup_name):
+        is_beside_backups = format_location(place) == DEFAULT_LOCATION
+    else:
+        is_beside_backups = BackupPlace.parse(place).kind == "folder" and LOCAL_HOST in fleet.hosts
+    return is_beside_backups or can_keep_key()
+
+
 def refuse_if_new_key_would_be_lost(fleet: FleetFile) -> None:
-    """Raise an error if a key that is generated now could be lost without the backups."""
-    is_folder = BackupPlace.parse(fleet.backups.place).kind == "folder"
-    is_beside_backups = is_folder and LOCAL_HOST in fleet.hosts
-    if not is_beside_backups and not can_keep_key():
-        raise build_unkept_key_error(fleet.name)
+    if not can_keep_new_key(fleet):
+        raise build_unkept_key_error(fleet.owner or fleet.name)
 
 
 def save_new_key(fleet: str, key: str) -> None:
-    save_local_key(fleet + PLACE_SUFFIX, key)
-    path = get_backup_keys_path(fleet + PLACE_SUFFIX)
-    say(f"saved the backup key to {path}; keep a copy in a safe place, as no host has it")
+    if key in read_local_keys(name_directory(fleet)):
+        return
+    save_local_key(name_directory(fleet), key)
+    path = get_backup_keys_path(name_directory(fleet))
+    reason = "" if is_of_project(fleet) else ", as no host has it"
+    say(f"saved the backup key to {path}; keep a copy in a safe place{reason}")
 
 
 def advise_key(fleet: str) -> str:
-    path = get_backup_keys_path(fleet + PLACE_SUFFIX)
+    path = get_backup_keys_path(name_directory(fleet))
+    if is_of_project(fleet):
+        return (
+            f"set {KEY_VARIABLE} to the contents of backup-keys/{path.name} from a machine that "
+            "has deployed the project, or pass that file to stead restore --key FILE"
+        )
     return (
         f"set {KEY_VARIABLE} to the key that the first apply has saved in backup-keys/{path.name}"
     )

@@ -19,10 +19,10 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from stead.apply import backup_keys
+from stead.apply import backup_keys, project_backup_key
 from stead.apply.backup_access import obtain_access
 from stead.apply.ring import Ring
-from stead.files.backup_and_data_settings import ACCESS_SECRET
+from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.hosts import local_backup_keys
@@ -36,6 +36,7 @@ from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import get_key_group
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.data.messages import InspectBackups
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.keys import generate_key
@@ -48,11 +49,15 @@ def name_key_secret(service: str) -> str:
 
 
 def list_backed_up(fleet: FleetWithBackups) -> tuple[str, ...]:
-    """Return the services to back up. A host that only claims its role cannot be given a key."""
+    """Return the services to back up. A host that only claims its role cannot be given a key.
+
+    The backups of a project's application also have its variables, so it always gets them.
+    """
+    application = name_application(fleet.owner)
     return tuple(
         name
         for name, service in sorted(fleet.services.items())
-        if fleet.backups.place and not service.data.is_disposable
+        if fleet.backups.place and (name == application or not service.data.is_disposable)
         if fleet.list_hosts(service.roles) or fleet.aws_roles.keys() & service.roles
     )
 
@@ -93,6 +98,17 @@ def declare_backups(
     )
 
 
+def refuse_backups_of_earlier_project(fleet: FleetWithBackups, state: RingState) -> None:
+    """Keep a first deployment from continuing backups, which may be those of a namesake."""
+    if fleet.owner != FLEET_FILE and fleet.saved and not state.fleet.declaration.services:
+        raise DeniedError(
+            format_location(fleet.backups.place),
+            f"already has backups of {name_application(fleet.owner)}",
+            next="to continue with their data, run stead restore; to start empty, set another "
+            f"backup-to or name, or move {fleet.backups.place} away",
+        )
+
+
 class BackupPreparation:
     """The preparation for one apply. It changes nothing in the ring."""
 
@@ -128,8 +144,7 @@ class BackupPreparation:
             raise UsageError(f"secret {name}", "follows from the fleet's backup key", next=advice)
         if self._stack is not None and self._is_dry_run:
             return self._plan_without_key()
-        stack_key = self._stack.backup_key if self._stack else ""
-        available = backup_keys.list_available_keys(fleet.name, stack_key)
+        available = self._list_keys()
         matching = [
             key for key in available if backup_keys.compute_fingerprint(key) == earlier.key_name
         ]
@@ -140,14 +155,23 @@ class BackupPreparation:
         if unprovided and not matching:
             problem = "the available one is another" if available else "this machine lacks it"
             error = UsageError(
-                f"the backup key of {fleet.name}",
+                f"the backup key of {fleet.owner or fleet.name}",
                 f"is needed for {summarize_names(unprovided)}, but {problem}",
-                next=backup_keys.advise_key(fleet.name),
+                next=backup_keys.advise_key(fleet.backup_name),
             )
             if self._inputs.state.fleet.declaration.services.keys() <= fleet.services.keys():
                 raise error
             return replace(fleet, missing_key=error)
         return self._provide(fleet, matching[0] if matching else "", unprovided)
+
+    def _list_keys(self) -> list[str]:
+        fleet, state = self._fleet, self._inputs.state
+        if fleet.owner == FLEET_FILE:
+            stack_key = self._stack.backup_key if self._stack else ""
+            return backup_keys.list_available_keys(fleet.backup_name, stack_key)
+        project_backup_key.refuse_if_only_hosts_keep_key(fleet, state)
+        key = project_backup_key.keep_key(self._ring, state)
+        return [key] if key else project_backup_key.list_first_keys(fleet)
 
     def _name_access(self) -> str:
         """Return the name of the credentials for the location, which a rotation changes."""
@@ -178,14 +202,17 @@ class BackupPreparation:
                 continue
         fleet = self._provide_all(last)
         if not candidates and not self._is_dry_run:
-            backup_keys.save_new_key(fleet.name, last)
+            backup_keys.save_new_key(fleet.backup_name, last)
         return fleet
 
     def _provide_all(self, key: str) -> FleetWithBackups:
         fleet = declare_backups(
             self._fleet, backup_keys.compute_fingerprint(key), self._name_access()
         )
-        return self._provide(fleet, key, fleet.declared_backups.services)
+        fleet = self._provide(fleet, key, fleet.declared_backups.services)
+        if fleet.owner != FLEET_FILE and not self._is_dry_run:
+            backup_keys.save_new_key(fleet.backup_name, key)
+        return fleet
 
     def _list_unprovided(self, fleet: FleetWithBackups) -> list[str]:
         return [
@@ -207,7 +234,8 @@ class BackupPreparation:
         Without it, the command obtains new credentials and sends them along.
         """
         values = {
-            name_key_secret(name): backup_keys.derive_service_key(key, name) for name in services
+            name_key_secret(name): backup_keys.choose_service_key(fleet.backup_name, key, name)
+            for name in services
         }
         is_rotated = ACCESS_SECRET in self._rotated_secrets
         if not fleet.declared_backups.services or not (services or is_rotated):
@@ -219,7 +247,8 @@ class BackupPreparation:
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
             has_access = self._stack is not None and self._stack.uses_instance_roles
             # An instance's IAM role needs no credentials, so its access is an empty JSON object.
-            values[ACCESS_SECRET] = "{}" if has_access else obtain_access(self._place, fleet.name)
+            access = "{}" if has_access else obtain_access(self._place, fleet.backup_name)
+            values[ACCESS_SECRET] = access
         saved, unread = {}, []
         for name in services:
             location = Location(
@@ -227,10 +256,12 @@ class BackupPreparation:
                 key=values[name_key_secret(name)],
                 access=values.get(ACCESS_SECRET, ""),
             )
-            if not (host := reader or self._choose_host(name)):
+            if not (hosts := [reader] if reader else self._choose_hosts(name)):
                 unread.append(name)  # Reading them needs a host's control socket.
-            elif backup := self._inspect(name, location, host):
-                saved[name] = backup
+            elif backups := [
+                item for host in hosts if (item := self._inspect(name, location, host))
+            ]:
+                saved[name] = max(backups, key=lambda backup: backup.at)
         return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
 
     def _find_reader(self) -> str:
@@ -243,19 +274,22 @@ class BackupPreparation:
         readers = {reader for secret in secrets for reader in secret.readers}
         return min(filter(inputs.state.is_reachable, readers & inputs.sockets), default="")
 
-    def _choose_host(self, service: str) -> str:
+    def _choose_hosts(self, service: str) -> list[str]:
         inputs = self._inputs
         hosts = placement.list_pinned(inputs.declaration, self._fleet.services[service].roles)
-        return inputs.choose_contact(hosts & inputs.sockets or inputs.sockets) or ""
+        candidates = hosts & inputs.sockets or inputs.sockets
+        if self._fleet.owner != FLEET_FILE and self._place.kind == "folder":
+            # The application runs on all hosts, and any of them may have its newest backup.
+            return sorted(filter(inputs.state.is_reachable, candidates))
+        return list(filter(None, [inputs.choose_contact(candidates)]))
 
     def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
         request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
         try:
             return self._ring.send_to(host, request)
         except DeniedError as error:
-            error.next = (
-                f"{backup_keys.advise_key(self._fleet.name)}; or set another backup-to or name"
-            )
+            advice = backup_keys.advise_key(self._fleet.backup_name)
+            error.next = f"{advice}; or set another backup-to or name"
             raise
         except SteadError as error:
             error.cause += "; nothing was published"

@@ -97,16 +97,20 @@ def prepare_backups(
     target: Target, written: FleetFile, state: RingState, options: ApplyOptions
 ) -> FleetWithBackups:
     fleet = FleetWithBackups.start_from(written)
+    if fleet.declared_backups.place:  # A restore has read the backups already.
+        return fleet
     if not fleet.backups.place:  # The hosts keep their own backups, which need no secrets.
         entry = fleet.backups
         backups = DeclaredBackups(schedule=entry.schedule, is_declined=entry.is_declined)
         return replace(fleet, declared_backups=backups)
-    from stead.apply.backup_preparation import BackupPreparation  # This import is slow.
+    from stead.apply import backup_preparation  # This import is slow.
 
     rotated, is_dry_run = options.rotated_secrets, options.dry_run
-    return BackupPreparation(
+    fleet = backup_preparation.BackupPreparation(
         target.ring, fleet, state, target.setup, rotated_secrets=rotated, is_dry_run=is_dry_run
     ).run()
+    backup_preparation.refuse_backups_of_earlier_project(fleet, state)
+    return fleet
 
 
 def choose_versions(fleet: FleetWithBackups, state: RingState) -> FleetWithBackups:

@@ -2,6 +2,9 @@
 
 In [fleet], `backup-to` is the *location* and `backup-at` the schedule. The fleet `shop` with the
 location `s3://bucket/backups` stores its backups at the *place* `s3://bucket/backups/shop.fleet`.
+
+Projects share a ring, so their *backup name* is that of their owner, as in `shop.staging.project`.
+A fleet's is the name of its ring. The place and the key file are named after it.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from steadlib.errors import FormatError
 from steadlib.fields import Fields
 from supervisor.fleet.core.declaration import DeclaredBackups
 from supervisor.fleet.core.declaration_validation import SHARE_PATH
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.spec.spec import validate_service_name
 
@@ -22,6 +26,7 @@ BACKUP_KEYS: Final = ("backup-to", "backup-at")
 DATA_KEYS: Final = ("disposable-data", "separate-data", "shared-data", "data-from")
 ACCESS_SECRET: Final = "backup_access"  # noqa: S105  The name of the secret for the location.
 PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the same location.
+PROJECT_SUFFIX: Final = ".project"
 
 
 class BackupEntry(Struct, frozen=True, kw_only=True):
@@ -41,7 +46,20 @@ class DataEntry(Struct, frozen=True, kw_only=True):
     source: str | None = None  # `data-from`. An empty string asks for an empty start.
 
 
-def parse_backups(settings: Fields) -> BackupEntry:
+def name_backups(ring: str, owner: str) -> str:
+    return ring if owner == FLEET_FILE else owner + PROJECT_SUFFIX
+
+
+def is_of_project(backup_name: str) -> bool:
+    return backup_name.endswith(PROJECT_SUFFIX)
+
+
+def name_directory(backup_name: str) -> str:
+    """Return the name of an owner's directory at a location, and that of its key file."""
+    return backup_name if is_of_project(backup_name) else backup_name + PLACE_SUFFIX
+
+
+def parse_backups(settings: Fields, owner: str = FLEET_FILE) -> BackupEntry:
     location, schedule = settings.text("backup-to", ""), settings.text("backup-at", "")
     if "backup-at" in settings:
         check_backup_schedule(schedule, settings.subject)
@@ -50,10 +68,13 @@ def parse_backups(settings: Fields) -> BackupEntry:
     if not location:
         return BackupEntry(schedule=schedule)
     BackupPlace.parse(location)  # This only validates it.
-    if not (name := settings.text("name", "")):
+    if not (name := name_backups(settings.text("name", ""), owner)):
         cause = "has backup-to, but no name under which to store the backups"
         raise FormatError(settings.subject, cause, next='add name = "NAME"')
-    place = f"{location.rstrip('/')}/{name}{PLACE_SUFFIX}"
+    if owner == FLEET_FILE and is_of_project(name):
+        cause = f"has backup-to, but names that end with {PROJECT_SUFFIX} are reserved for projects"
+        raise FormatError(settings.subject, cause, next="choose another name")
+    place = f"{location.rstrip('/')}/{name_directory(name)}"
     BackupPlace.parse(place)
     return BackupEntry(place=place, schedule=schedule)
 

@@ -36,6 +36,9 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
     unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.
     # A rename that lacks the backup key is refused later, together with all else that it lacks.
     missing_key: SteadError | None = None
+    restored_services: tuple[str, ...] = ()  # Those whose data this apply replaces.
+    # By group, the variables that replace those which a project has in the ring.
+    restored_variables: dict[str, dict[str, object]] = field(default_factory=dict)
 
     @classmethod
     def start_from(cls, fleet: FleetFile) -> Self:

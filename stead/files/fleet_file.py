@@ -43,6 +43,7 @@ from stead.files.backup_and_data_settings import (
     DATA_KEYS,
     BackupEntry,
     DataEntry,
+    name_backups,
     parse_backups,
     parse_data,
 )
@@ -233,6 +234,10 @@ class FleetFile(Struct, frozen=True, kw_only=True):
         roles |= {key.group: key.roles for key in self.secret_keys}
         return dict(sorted(roles.items()))
 
+    @property
+    def backup_name(self) -> str:
+        return name_backups(self.name, self.owner)
+
     def name_table(self, table: str) -> str:
         """Return the table in which this environment sets the keys of a top-level table."""
         is_top_level = self.environment == PRODUCTION
@@ -387,7 +392,7 @@ def parse_fleet_file(
         addresses=parse_addresses(settings),
         # A laptop's environment inherits the operators, but has only one user.
         operators=None if LOCAL_HOST in hosts else parse_operator_lines(settings),
-        backups=parse_backups(settings),
+        backups=parse_backups(settings, owner),
         reboots=parse_reboots(settings),
         hosts=hosts,
         roles=roles,

@@ -25,6 +25,7 @@ from stead.hosts.login import Login
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.spec.publication import ANY_SOURCE
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
@@ -104,7 +105,7 @@ def _build_settings(project: Project, circumstances: Circumstances) -> dict[str,
             "certificates-trust": project.trusted_ca_file,
             "check-from-outside": project.checks_from_outside,
             "addresses": {key: ip for key, ip in project.addresses.items() if key in labels},
-            "backup-to": project.backup_location,
+            "backup-to": project.backup_location or DEFAULT_LOCATION,
             "backup-at": project.backup_schedule,
         }
     )

@@ -6,6 +6,9 @@ for a user at a terminal. A CI job, whose home directory is discarded, must supp
 
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Final
 
@@ -14,11 +17,20 @@ from steadlib.errors import UsageError
 from steadlib.files import make_dirs, write_atomic
 
 KEY_VARIABLE: Final = "STEAD_BACKUP_KEY"
+_given_keys: Final = ContextVar("given backup keys", default="")
+
+
+@contextmanager
+def supplying_keys(text: str) -> Iterator[None]:
+    """Let the text of a key file take the variable's place, unless it is empty."""
+    with _given_keys.set(text):
+        yield
 
 
 def read_supplied_keys() -> list[str]:
     """Return the keys in the variable, which may hold a whole key file, newest first."""
-    return os.environ.get(KEY_VARIABLE, "").replace("\ufeff", "").split()[::-1]
+    text = _given_keys.get() or os.environ.get(KEY_VARIABLE, "")
+    return text.replace("\ufeff", "").split()[::-1]
 
 
 def can_keep_key() -> bool:

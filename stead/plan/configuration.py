@@ -90,6 +90,8 @@ def build_drafts(fleet: CompletedFleet, state: RingState) -> dict[str, GroupDraf
         facts, scope = state.get_group(name), scopes.get(name, ConfigScope())
         if scope.has_table:
             table = tables.get(name, read_config(facts))
+        elif name in fleet.restored_variables:
+            table = fleet.restored_variables[name]
         else:
             table = without_keys(read_config(facts), facts.file_keys)
         keys = list_secret_keys(fleet, name)
@@ -102,6 +104,7 @@ def build_drafts(fleet: CompletedFleet, state: RingState) -> dict[str, GroupDraf
             spec=specs[name].render() if name in specs else "",
             config=stored if is_same_config(config, stored) else config,
             scope=scope,
+            has_variables=name in fleet.restored_variables,
         )
     return drafts
 

@@ -33,6 +33,7 @@ from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.host_file.host_plan import diff_fields
@@ -124,6 +125,9 @@ def _plan_transfer(
     elif status.saved and old.backups.place not in ("", new.backups.place):
         reason = "no reachable host has it, and its backups need the former backup-to"
         yield PlanLine("lose", subject, reason, targets, is_removal=True)
+    elif new.owner != FLEET_FILE and _is_unseen(fleet, name):
+        reason = "no reachable host has it or its backups, so the service will not start"
+        yield PlanLine("lose", subject, reason, targets, is_removal=True)
     elif status.saved and name in old.backups.services and name in new.backups.services:
         moment = clock.format_timestamp(status.saved)
         reason = f"no reachable host has it, and its newest backup is of {moment}"
@@ -131,6 +135,11 @@ def _plan_transfer(
     else:
         reason = "no reachable host has it and backup-to has no copy, so the service will not start"
         yield PlanLine("lose", subject, reason, targets, is_removal=True)
+
+
+def _is_unseen(fleet: CompletedFleet, name: str) -> bool:
+    """Return whether a service's backups are in a directory, in which its new host has none."""
+    return BackupPlace.parse(fleet.backups.place).kind == "folder" and name not in fleet.saved
 
 
 def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[str]) -> str:
@@ -261,6 +270,8 @@ def refuse_unprotected_data(fleet: FleetFile, state: RingState | None, needs: Ne
 def _plan_missing_backups(fleet: CompletedFleet, state: RingState) -> Iterator[PlanLine]:
     """Yield a risk for new services with data, unless a location outside their hosts gets it."""
     if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
+        return
+    if fleet.owner != FLEET_FILE:  # A project's status reports that until it is resolved.
         return
     old, place = state.fleet.declaration, fleet.backups.place
     names = list_services_with_data(fleet, state, fleet.needs, includes_likely=True)

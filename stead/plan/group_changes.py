@@ -33,6 +33,7 @@ from msgspec.structs import replace
 
 from hart.config.secret_reference import references
 from hart.toml import loads
+from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.plan.configuration import list_secret_keys, read_config
 from stead.plan.lines import PlanLine
@@ -89,7 +90,7 @@ class GroupPlan(Struct, frozen=True, kw_only=True):
 
 
 def plan_groups(
-    fleet: FleetFile,
+    fleet: FleetWithBackups,
     declaration: Declaration,
     state: RingState,
     verdicts: Mapping[str, GroupVerdict],
@@ -118,6 +119,7 @@ def plan_groups(
                 config_hash=hash_text(configs[name]),
                 release=verdicts[name].release,
                 seen_version=state.get_group(name).version,
+                has_variables=name in fleet.restored_variables,
             )
             for name in groups
         },

@@ -110,7 +110,9 @@ def _list_backup_names(state: RingState) -> dict[str, list[str]]:
         former_names = declaration.data.get(service, DeclaredData()).list_former_names()
         names[service] = [service, *(item.name for item in former_names)]
     written = {name for stores in state.fleet.written_stores.values() for name in stores or ()}
-    removed = written.difference(declaration.services, *names.values())
+    removed = written.difference(
+        declaration.services, state.list_foreign_services(), *names.values()
+    )
     return names | {name: [name] for name in removed}
 
 

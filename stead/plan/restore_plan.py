@@ -15,6 +15,7 @@ from stead.plan.lines import PlanLine
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.project_history import Entry, list_states
 from supervisor.fleet.core.status_types import FleetRevision
 from supervisor.fleet.data.messages import RestoreService
 from supervisor.model.backups.moments import describe_moment
@@ -129,3 +130,25 @@ def find_revision_at(history: Sequence[FleetRevision], moment: float) -> FleetRe
         f"has no record of what ran at {clock.format_timestamp(moment)}",
         next="apply the commit of that time, and then restore only the data with --at",
     )
+
+
+def find_project_deployment(history: Sequence[Entry], name: str) -> tuple[Entry, Entry]:
+    """Return the first attempt at a project's deployment, and the state before it.
+
+    `history` begins with the oldest entry, and `name` is the value of `--before-release`.
+    """
+    matches = [
+        index
+        for index, entry in enumerate(history)
+        if name == (LAST_FAILED if entry.has_failed else str(entry.number))
+    ]
+    subject = "a failed deployment" if name == LAST_FAILED else f"release {name}"
+    if not matches or not history[matches[-1]].at:
+        raise NotFoundError(subject, "is not a recorded deployment", next="stead releases")
+    index = matches[-1]
+    release = history[index].release
+    while index and history[index - 1].has_failed and history[index - 1].release == release:
+        index -= 1  # That attempt may have migrated the data already.
+    if not (earlier := list_states(history[:index])):
+        raise NotFoundError(subject, "has no earlier state in the history", next="stead releases")
+    return history[index], earlier[-1]

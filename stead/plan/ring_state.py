@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from stead.files.backup_and_data_settings import name_backups
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetHost, FleetState
@@ -43,6 +44,10 @@ class RingState(Struct, frozen=True):
     @property
     def owner(self) -> str:
         return self.fleet.declaration.owner
+
+    @property
+    def backup_name(self) -> str:
+        return name_backups(self.fleet.ring, self.owner)
 
     def list_foreign_services(self) -> set[str]:
         """Return the services of the ring's other owners."""

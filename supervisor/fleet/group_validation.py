@@ -134,7 +134,13 @@ class GroupCheck:
         verdict = await self._choose_release(running)
         record = view.read_record(name)
         scope = draft.scope or record.scope
-        wanted = WantedGroup(name=name, spec=draft.spec or None, config=verdict.config, scope=scope)
+        wanted = WantedGroup(
+            name=name,
+            spec=draft.spec or None,
+            config=verdict.config,
+            scope=scope,
+            has_variables=draft.has_variables,
+        )
         edit = compare_edit(view, wanted)
         # A group that was rolled back from these very settings is held until the operator retries.
         is_held = edit.standing is Standing.UNDONE and not edit.is_edited

@@ -106,6 +106,7 @@ class GroupDraft(Struct, kw_only=True):
     spec: str = ""  # Empty if the file only configures the group.
     config: str = ""
     scope: ConfigScope | None = None  # None if the draft does not come from a file.
+    has_variables: bool = False  # Whether it also changes keys that the file does not own.
     declared_version: int | UnsetType = UNSET  # Only a client that is too old sends this.
 
 

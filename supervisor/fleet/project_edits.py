@@ -38,6 +38,7 @@ from supervisor.fleet.core.owners import (
     name_application,
 )
 from supervisor.fleet.core.project_history import Command, Entry, build_refusal
+from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_validation import GroupCheck
 from supervisor.fleet.messages import GroupRequest, PublishFleet
@@ -81,6 +82,7 @@ async def get_history(
 async def set_variables(host: Host, request: SetVariables, say: ProgressCallback) -> EditResult:
     await admission.await_ring(host, say)
     edit = Edit(read_project(host, request.owner), request)
+    refuse_emptied_data(host, edit.declaration)
     values = parse_document(edit.group, 1, request.body).parse_table(edit.group)
     paths = [*flatten_leaves(values), *(tuple(key_path(key)) for key in request.unset)]
     edit.declaration = project_variables.hand_over(edit.declaration, edit.spec, paths)
@@ -102,6 +104,7 @@ async def roll_back(host: Host, request: RollBackProject, say: ProgressCallback)
         raise DeniedError("this rollback", cause, next="ask an administrator", status=403)
     if not edit.spec.should_run or view.is_stopped(edit.group):
         raise NotFoundError(edit.spec.name, "is not running", next=format_command(view.owner, "up"))
+    refuse_emptied_data(host, edit.declaration)
     target = choose_target(view, history, request.number)
     if (earlier := project_states.find_config(view, edit.group, target.config)) is None:
         raise build_refusal(view.owner, target, "has variables that are no longer stored")
@@ -157,6 +160,19 @@ def read_project(host: Host, owner: str) -> FleetView:
     if owner == FLEET_FILE or name_application(owner) not in view.declaration.services:
         raise NotFoundError(describe_owner(owner), "has no deployed application")
     return view
+
+
+def refuse_emptied_data(host: Host, declaration: Declaration) -> None:
+    """Refuse an edit while a service runs without its files, because it would not start again."""
+    for name in sorted(declaration.services):
+        if hosts := host.parts[DataKeeper].build_status(name).emptied_on:
+            restoring = format_command(declaration.owner, "restore ID")
+            accepting = format_command(declaration.owner, f"--on {hosts[0]} svc accept-data {name}")
+            raise ConflictError(
+                name,
+                f"has lost or deleted its files on {summarize_names(hosts)}",
+                next=f"run {restoring} with an earlier backup, or {accepting}",
+            )
 
 
 def choose_target(view: FleetView, history: tuple[Entry, ...], number: int | None) -> Entry:

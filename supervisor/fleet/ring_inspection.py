@@ -168,7 +168,7 @@ def list_file_keys(
         # An unfinished or rolled back change leaves the group with the keys of an earlier file.
         is_behind = standing in (Standing.CHANGING, Standing.UNDONE)
         entries = view.content.entries
-        if entries and entries[-1].command in (Command.SET, Command.ROLLBACK):
+        if entries and entries[-1].command in (Command.SET, Command.ROLLBACK, Command.RESTORE):
             is_behind = False  # The keys that this change removes are a user's variables.
         return list_declared_keys(record, is_behind=is_behind)
     # A host reports the services that it manages, also while it has yet to unload them.

@@ -31,7 +31,7 @@ from stead.cli.fleet.backup_stores import (
     list_names,
 )
 from stead.cli.fleet.routing import get_selector
-from stead.files.backup_and_data_settings import PLACE_SUFFIX
+from stead.files.backup_and_data_settings import is_of_project, name_directory
 from stead.files.destination import read_fleet
 from stead.files.fleet_file import LOCAL_RING
 from stead.plan import placement
@@ -237,7 +237,8 @@ def backup(
     if from_directory is not None:
         if not lists:
             raise UsageError("--from", "requires --list", next="add --list, or run stead restore")
-        show_catalogs(read_copied_catalogs(from_directory, names), as_json=as_json)
+        backup_name = read_fleet(get_selector()).name or LOCAL_RING
+        show_catalogs(read_copied_catalogs(from_directory, backup_name, names), as_json=as_json)
         return
     ring = Ring.choose(root)
     state = ring.fetch_state()
@@ -246,6 +247,18 @@ def backup(
         show_backups(ring, state, services or choose_services(state, ()), as_json=as_json)
         return
     services = choose_services(state, names)
+    statuses = make_backups(ring, state, services, copy_to, test=test)
+    place = state.fleet.declaration.backups.place
+    outcome = f"saved to {place}" if place else "saved on the services' hosts"
+    if copy_to is not None:
+        outcome += f"; copied to {copy_to}"
+    show_outcome({"place": place, "services": statuses}, outcome, as_json=as_json)
+
+
+def make_backups(
+    ring: Ring, state: RingState, services: Sequence[str], copy_to: Path | None, *, test: bool
+) -> list[DataStatus]:
+    """Back up and copy as many of the services as possible, and then raise any errors."""
     if copy_to is not None and not all(
         is_on_hosts(get_status(state, name).place) for name in services
     ):
@@ -257,9 +270,8 @@ def backup(
     # A database comes before its clients, so that each saved row finds its upload in the backup.
     specs = {name: item.parse() for name, item in state.fleet.declaration.services.items()}
     stop_numbers = {name: index for index, batch in enumerate(stop_order(specs)) for name in batch}
-    services.sort(key=lambda name: -stop_numbers.get(name, 0))
     statuses, errors = [], []
-    for name in services:
+    for name in sorted(services, key=lambda name: -stop_numbers.get(name, 0)):
         try:
             request = BackUpService(service=name, test=test)
             hosts = get_status(state, name).separate_hosts or [choose_host(state, name)]
@@ -274,18 +286,14 @@ def backup(
             errors.append(error)
     if errors:
         raise joined(errors)
-    place = state.fleet.declaration.backups.place
-    outcome = f"saved to {place}" if place else "saved on the services' hosts"
-    if copy_to is not None:
-        outcome += f"; copied to {copy_to}"
-    show_outcome({"place": place, "services": statuses}, outcome, as_json=as_json)
+    return statuses
 
 
 def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) -> None:
     """Copy a service's backups, and then those under its former names and on former hosts."""
     names = list_names(state, service)
-    origin = CopyOrigin(fleet=state.fleet.ring, service=service, since=names[0].since)
-    target = directory / f"{origin.fleet}{PLACE_SUFFIX}" / service
+    origin = CopyOrigin(fleet=state.backup_name, service=service, since=names[0].since)
+    target = directory / name_directory(origin.fleet) / service
     separate_hosts = get_status(state, service).separate_hosts
     if len(separate_hosts) < 2:
         paths = {choose_host(state, service): target}
@@ -351,30 +359,36 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
             errors += history.errors
     if not catalogs:
         raise joined(errors)
-    show_catalogs(catalogs, as_json=as_json)
+    show_catalogs(catalogs, as_json=as_json, is_by_time=is_of_project(state.backup_name))
     if errors:
         raise joined(errors)
 
 
-def read_copied_catalogs(directory: Path, names: Sequence[str]) -> dict[str, Catalog]:
-    fleet = read_fleet(get_selector())
-    ring = fleet.name or LOCAL_RING
+def read_copied_catalogs(
+    directory: Path, backup_name: str, names: Sequence[str]
+) -> dict[str, Catalog]:
     catalogs: dict[str, list[Catalog]] = {}
     with translate_os_errors(directory):
-        services = list(map(validate_service_name, names)) or list_copied_services(directory, ring)
-        for copy in find_copies(directory, ring, map(FormerName, services)):
+        services = list(map(validate_service_name, names))
+        services = services or list_copied_services(directory, backup_name)
+        for copy in find_copies(directory, backup_name, map(FormerName, services)):
             catalogs.setdefault(copy.origin.service, []).append(copy.read_catalog())
     if not catalogs:
         advice = "specify the directory that you passed to `stead backup --copy-to`"
-        raise NotFoundError(str(directory), "has no backups of this fleet", next=advice)
+        kind = "project" if is_of_project(backup_name) else "fleet"
+        raise NotFoundError(str(directory), f"has no backups of this {kind}", next=advice)
     return {name: merge_catalogs(items) for name, items in catalogs.items()}
 
 
-def show_catalogs(catalogs: Mapping[str, Catalog], *, as_json: bool) -> None:
+def show_catalogs(
+    catalogs: Mapping[str, Catalog], *, as_json: bool, is_by_time: bool = False
+) -> None:
+    backups = [(name, row) for name, catalog in catalogs.items() for row in catalog.backups]
+    if is_by_time:
+        backups.sort(key=lambda backup: backup[1].at)
     rows = [
         {"service": name, **to_plain(row), "at": clock.format_timestamp(row.at)}
-        for name, catalog in catalogs.items()
-        for row in catalog.backups
+        for name, row in backups
     ]
     show_rows(rows, COLUMNS, as_json=as_json, empty_message="no backups yet; next: stead backup")
     for name, catalog in catalogs.items():

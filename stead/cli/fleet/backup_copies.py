@@ -21,11 +21,11 @@ from msgspec import Struct
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup_stores import Store, limit_catalog, read_source
-from stead.files.backup_and_data_settings import PLACE_SUFFIX
+from stead.files.backup_and_data_settings import PLACE_SUFFIX, is_of_project, name_directory
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_copy import read_catalog, update_copy
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, FormatError, UnavailableError, UsageError
+from steadlib.errors import ConflictError, DeniedError, FormatError, UnavailableError, UsageError
 from steadlib.files import make_dirs, read_optional, translate_os_errors, write_atomic
 from steadlib.limits import KIB
 from steadlib.messages import from_plain
@@ -75,23 +75,29 @@ class LocalCopy(Struct, frozen=True, kw_only=True):
         """Return the keys that may open it. None of them is the fleet's own backup key."""
         fleet, service = self.origin.fleet, self.origin.service
         fleet_keys = backup_keys.list_available_keys(fleet, stack_key)
-        keys = [backup_keys.derive_service_key(key, service) for key in fleet_keys]
+        keys = [backup_keys.choose_service_key(fleet, key, service) for key in fleet_keys]
         host_keys_name = _name_host_keys(fleet)
         if fingerprint := self.origin.key_fingerprint:
             keys += [*fleet_keys, *local_backup_keys.read_local_keys(host_keys_name)]
             keys = [key for key in keys if backup_keys.compute_fingerprint(key) == fingerprint]
         if not keys:
-            raise UsageError(
+            subject, advice = (
                 f"the key of the backups in {self.path}",
+                backup_keys.advise_key(fleet),
+            )
+            if is_of_project(fleet):
+                raise DeniedError(subject, "is not on this machine", next=advice)
+            raise UsageError(
+                subject,
                 "is not on this machine",
-                next=f"{backup_keys.advise_key(fleet)}; or, for a fleet without backup-to, to the "
+                next=f"{advice}; or, for a fleet without backup-to, to the "
                 f"contents of backup-keys/{host_keys_name}",
             )
         return keys
 
 
 def _name_host_keys(fleet: str) -> str:
-    return f"{fleet}{PLACE_SUFFIX}.hosts"
+    return f"{name_directory(fleet)}.hosts"
 
 
 def download(ring: Ring, host: str, request: Request[None], directory: Path) -> None:
@@ -170,9 +176,15 @@ def _name_service(path: Path) -> str:
     return path.name.partition(".")[0].partition("@")[0]
 
 
+def _find_parent(directory: Path, fleet: str) -> Path:
+    """Return the directory with an owner's copies, which the operator may have named itself."""
+    parent = directory / name_directory(fleet)
+    return directory if directory.name == parent.name and not parent.exists() else parent
+
+
 def list_copied_services(directory: Path, fleet: str) -> list[str]:
     """Return the names of a fleet's copies, including those of renamed and removed services."""
-    paths = directory.glob(f"{fleet}{PLACE_SUFFIX}/*/snapshots")
+    paths = _find_parent(directory, fleet).glob("*/snapshots")
     return sorted({_name_service(path.parent) for path in paths} - {""})
 
 
@@ -181,14 +193,14 @@ def find_copies(directory: Path, fleet: str, names: Iterable[FormerName]) -> lis
     if (directory / "snapshots").is_dir():
         path = directory.resolve()
         service = _name_service(path)
-        if path.parent.name.endswith(PLACE_SUFFIX):
+        if path.parent.name.endswith(PLACE_SUFFIX) or is_of_project(path.parent.name):
             fleet = path.parent.name.removesuffix(PLACE_SUFFIX)
         origin = _read_origin(directory, CopyOrigin(fleet=fleet, service=service))
         matches = [name for name in names if name.name == origin.service]
         return [
             _build_copy(directory, origin, name) for name in matches or [FormerName(origin.service)]
         ]
-    parent = directory / f"{fleet}{PLACE_SUFFIX}"
+    parent = _find_parent(directory, fleet)
     return [
         _build_copy(path, _read_origin(path, CopyOrigin(fleet=fleet, service=name.name)), name)
         for name in names

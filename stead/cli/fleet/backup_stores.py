@@ -102,7 +102,7 @@ def find_fleet_key(ring: Ring, state: RingState) -> str:
     """Return the fleet's backup key, or "" if the operator does not have it here."""
 
     def select(stack_key: str) -> str:
-        keys = backup_keys.list_available_keys(state.fleet.ring, stack_key)
+        keys = backup_keys.list_available_keys(state.backup_name, stack_key)
         fingerprint = state.fleet.declaration.backups.key_name
         return next(
             (key for key in keys if backup_keys.compute_fingerprint(key) == fingerprint), ""
@@ -250,14 +250,14 @@ class StoreFinder:
         return replace(source, access=read_operator_access(source.place))
 
     def _derive_key(self, service: str) -> str:
+        fleet = self._state.backup_name
         if not (key := find_fleet_key(self._ring, self._state)):
-            fleet = self._state.fleet.ring
             raise UsageError(
                 f"the backup key of {fleet}",
                 f"is needed for the earlier backups of {service}, but this machine lacks it",
                 next=backup_keys.advise_key(fleet),
             )
-        return backup_keys.derive_service_key(key, service)
+        return backup_keys.choose_service_key(fleet, key, service)
 
 
 def read_operator_access(place: str) -> str:

@@ -71,12 +71,21 @@ from supervisor.model.backups.tasks import BackupSource, Catalog, Stage
 from supervisor.model.spec.spec import validate_service_name
 
 
+class OtherProject(Struct, frozen=True, kw_only=True):
+    """Another environment of a project. Its ring is not opened if a directory has its backups."""
+
+    environment: str
+    backup_name: str
+    opened: tuple[Ring, RingState] | None = None
+
+
 class SourceOptions(Struct, frozen=True, kw_only=True):
-    """The values of `--from-env`, `--from` and `--from-service`."""
+    """The values of `--from-env`, `--from` and `--from-service`, or a project's counterpart."""
 
     environment: str | None = None
     directory: Path | None = None
     service: str | None = None
+    project: OtherProject | None = None
 
     @property
     def is_given(self) -> bool:
@@ -185,6 +194,9 @@ class _Sources:
             return self._open_directory(options.directory, other)
         if other is not None:
             return self._open_environment(other)
+        if options.project is not None and options.project.opened is not None:
+            store = self._choose_in_ring(*options.project.opened)
+            return self._deliver(store, f"environment {options.project.environment}", is_copy=True)
         if options.service in (None, self._wish.service):
             return self._open_earlier()
         names = self._list_names(self._state)
@@ -337,6 +349,9 @@ class _Sources:
             state = ring.fetch_state()
         except (UnavailableError, ConflictError, NotFoundError, DeniedError) as error:
             return self._choose(self._search_location(fleet, error))
+        return self._choose_in_ring(ring, state)
+
+    def _choose_in_ring(self, ring: Ring, state: RingState) -> Store:
         search = self._search(ring, state, self._list_names(state))
         store = self._choose(search)
         return self._find_shortcut(store, state) or store
@@ -350,7 +365,7 @@ class _Sources:
             return None
         if not (key := find_fleet_key(store.ring, state)):
             return None
-        key = backup_keys.derive_service_key(key, store.source.service)
+        key = backup_keys.choose_service_key(state.backup_name, key, store.source.service)
         wish = self._wish
         with suppress(SteadError):  # Its credentials may be limited to its own backups.
             if is_on_hosts(place):  # The same path may be on another disk.
@@ -374,7 +389,7 @@ class _Sources:
             error.next = f"{error.next}; or {advice}" if error.next else advice
             raise error
         names = self._list_names_in_file(fleet)
-        stores = self._read_location(place, map(FormerName, names), keys)
+        stores = self._read_location(fleet, map(FormerName, names), keys)
         if not stores:
             raise error
         if self._wish.backup_id or all(store.catalog == Catalog() for store in stores):
@@ -382,14 +397,15 @@ class _Sources:
         present_names = fleet.services.keys() & omit_other_services(fleet, names)
         proof = next((store for store in stores if store.source.service in present_names), None)
         if proof is not None and is_record_current(fleet, proof):
-            stores = self._read_location(place, proof.names, keys)
+            stores = self._read_location(fleet, proof.names, keys)
             if not has_later_backup(stores, proof):
                 return Search(stores=stores)
         raise self._build_refusal(fleet, stores, error)
 
     def _read_location(
-        self, place: str, names: Iterable[FormerName], keys: Sequence[str]
+        self, fleet: FleetFile, names: Iterable[FormerName], keys: Sequence[str]
     ) -> list[Store]:
+        place = fleet.backups.place
         stores, access = [], read_operator_access(place)
         for name in names:
             source = BackupSource(
@@ -397,7 +413,7 @@ class _Sources:
             )
             if is_on_hosts(place) and not self._host.identify(source):
                 continue  # A host that lacks the backups does not get their key.
-            derived = [backup_keys.derive_service_key(key, name.name) for key in keys]
+            derived = [backup_keys.choose_service_key(fleet.name, key, name.name) for key in keys]
             stores.append(self._host.read(source, derived, reads_names=not self._wish.backup_id))
         return stores
 
@@ -432,7 +448,9 @@ class _Sources:
     # --- Data that may have to pass through this machine
 
     def _open_directory(self, directory: Path, other: FleetFile | None) -> BackupSource:
-        fleet, names = self._state.fleet.ring, self._list_names(self._state)
+        fleet, names = self._state.backup_name, self._list_names(self._state)
+        if self._options.project is not None:
+            fleet = self._options.project.backup_name
         if other is not None:  # Its services were renamed at other times.
             fleet = other.name or LOCAL_RING
             candidates = self._list_names_in_file(other)

@@ -13,6 +13,7 @@ import click
 from msgspec.structs import replace
 
 from hart.archive.tar_sink import open_tar_sink
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option, hosts_option
 from stead.cli.project.up import show_result
@@ -22,7 +23,7 @@ from stead.files.project_file import Project
 from stead.hosts import restore_time, running_jobs
 from stead.hosts.backup_copy import read_catalog, update_copy
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
-from stead.hosts.local_backup_keys import save_local_key
+from stead.hosts.local_backup_keys import save_local_key, supplying_keys
 from stead.hosts.operations import RunJob
 from stead.hosts.options import show_equivalent_command, yes_option
 from stead.project.agent_protocol.operations import BackupKey, ListBackups, PackBackups
@@ -48,6 +49,8 @@ from supervisor.base import clock
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.messages.service import StartService, StopService
+lazy from stead.cli.project import backing_up, restoring
+lazy from stead.cli.project.restore_wish import RestoreWish
 
 DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
 
@@ -92,10 +95,22 @@ def backup(
     This is equivalent to running `stead svc run-once SERVICE-backup` on the host that stores the
     data.
     """
+    if copy is not None and not lists:
+        command = format_project_command("restore", environment)
+        raise UsageError("--from", "requires --list", next=f"add --list, or run {command}")
+    if uses_fleet_engine():
+        if lists and copy_to is not None:
+            raise UsageError("--copy-to", "cannot be combined with --list", next="omit one of them")
+        checkout = project_directory.find_project(environment)
+        if copy is not None:
+            backing_up.list_copy(checkout.project, copy, as_json=as_json)
+        elif lists:
+            with suggest_copy(is_listing=True):
+                backing_up.list_backups(checkout, as_json=as_json)
+        else:
+            backing_up.back_up(checkout, copy_to, test=test, as_json=as_json)
+        return
     if copy is not None:
-        if not lists:
-            command = format_project_command("restore", environment)
-            raise UsageError("--from", "requires --list", next=f"add --list, or run {command}")
         project = project_directory.find_project(environment).project
         rows = read_catalog(find_local_repository(copy, project.service))
         show_backups(project, rows, as_json=as_json)
@@ -333,12 +348,29 @@ def restore(
     source = (
         checkout.project if from_env is None else find_other_environment(checkout.project, from_env)
     )
-    if copy is not None:
-        copy = find_local_repository(copy, source.service)
     keys: tuple[str, ...] = ()
     if key:
         key_text = decode_text(read_argument_bytes(key, limit=KEY_TEXT_MAX), subject=key)
         keys = tuple(key_text.split())
+    if uses_fleet_engine():
+        wish = RestoreWish(
+            backup_id=snapshot,
+            at=moment,
+            before_release=before_release or "",
+            directory=copy,
+            origin=project_directory.find_project(from_env) if from_env else None,
+            allows_differences=partial,
+            job_wait_s=wait_s,
+            force=force,
+        )
+        with supplying_keys("\n".join(keys)):
+            result = restoring.restore(checkout, wish, yes=yes)
+        if hosts and not as_json:
+            say(f"updated the hosts in {PROJECT_FILE}; commit the file")
+        show_result(result, as_json=as_json)
+        return
+    if copy is not None:
+        copy = find_local_repository(copy, source.service)
     retry_args = ["restore"]
     if snapshot:
         retry_args.append(snapshot)

@@ -7,6 +7,7 @@ The second one has the servers that the plan binds, and the choices that the rin
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import redirect_stdout
 from typing import cast
 
@@ -38,6 +39,11 @@ from steadlib.errors import ConfigError, ConflictError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.messages import FleetState, GetFleet
 
+# What a command does once the hosts are set up. It returns the file and the options to apply.
+type Adjustment = Callable[
+    [Target, FleetFile, ApplyOptions, RingState], tuple[FleetFile, ApplyOptions]
+]
+
 
 def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
     """Return the options of a project's deployment, which also repeats one that has failed."""
@@ -56,7 +62,12 @@ def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
 
 
 def deploy(
-    checkout: ProjectDirectory, options: ApplyOptions, *, force: bool, command: str = "up"
+    checkout: ProjectDirectory,
+    options: ApplyOptions,
+    *,
+    force: bool,
+    command: str = "up",
+    adjust: Adjustment | None = None,
 ) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
     project, path = checkout.project, str(checkout.path / PROJECT_FILE)
@@ -74,12 +85,15 @@ def deploy(
         assert isinstance(target, Target)  # Only a dry run has none.
         state = target.ring.fetch_state()
         _refuse_unconverted(checkout, state)
-        if not state.fleet.revision:
+        if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
             options = replace(options, clone=find_clone(path, undo_policy))
         _provide_plan(target, state, options)
         binds = tuple(preview_package(checkout.path).binds)
         fleet = translate_for_ring(checkout, state, binds)
+        if adjust is not None:
+            fleet, options = adjust(target, fleet, options, state)
+            state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet
         _apply_with_required_values(checkout, target, fleet, options, state)
         checkout.save()

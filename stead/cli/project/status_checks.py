@@ -33,7 +33,7 @@ from supervisor.health.symptoms.core.crash_and_error_rules import (
     RELEASE_TOPIC,
     RESPONSES_TOPIC,
 )
-from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.project_checks import Check, CheckKind
 from supervisor.model.reverse_proxy import PROXY_GROUP
@@ -239,7 +239,9 @@ def _check_update(status: FleetStatus, project: Project) -> list[Check]:
 
 def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:
     """Report the data whose only backups are on its own host."""
-    names = [item.service for item in data if item.has_data and item.place == HOST_PLACE]
+    names = [
+        item.service for item in data if item.has_data and item.place and is_on_hosts(item.place)
+    ]
     if not names:
         return []
     check = Check(

@@ -22,6 +22,7 @@ from supervisor.fleet.messages import FleetStatus
 from supervisor.health.core.requirements import Need
 from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
 from supervisor.model.backups.data_loss import FILES, DataLoss
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
@@ -137,7 +138,7 @@ def list_losses(findings: Findings) -> list[DataLoss]:
 
 def _estimate_loss(item: DataStatus, application: str, now_s: float) -> DataLoss:
     kind = FILES if item.service == application else item.service.removeprefix(f"{application}-")
-    if not item.saved or item.place in ("", HOST_PLACE):
+    if not item.saved or is_on_hosts(item.place):
         return DataLoss(data=kind)
     loss_s = max(0, round(now_s - item.saved))
     return DataLoss(data=kind, copy=item.place, saved_until=item.saved, loss_s=loss_s)

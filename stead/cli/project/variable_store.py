@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from hart.config.layers import merge
 from hart.config.secret_names import is_secret
 from stead.apply.ring import Ring
 from stead.clones import get_deployer_name
@@ -79,9 +80,7 @@ class VariableStore:
 
     def change(self, changes: Changes) -> None:
         """Store the changes, and wait until the application runs with them."""
-        kept = self._find_unchanged(changes.secrets)
-        version = choose_next_version(self._facts.secrets, self._state.facts.now)
-        added = {key: name_version(key, version) for key in changes.secrets if key not in kept}
+        kept, added = self._name_secrets(changes.secrets)
         values: dict[str, object] = dict(changes.plain)
         for key, name in (kept | added).items():
             values[key] = {"secret": f"ring:{self._group}/{name}"}
@@ -96,6 +95,24 @@ class VariableStore:
             raise
         if revision:
             self._ring.send(AwaitFleet(revision=revision, wait_s=FLEET_WAIT_S))
+
+    def stage(self, plain: Mapping[str, Any], secrets: Mapping[str, str]) -> dict[str, Any]:
+        """Store secrets without using them yet, and return `plain` with references to them."""
+        kept, added = self._name_secrets(secrets)
+        self._store_secrets({name: secrets[key] for key, name in added.items()})
+        names = kept | added
+        values = {key: {"secret": f"ring:{self._group}/{name}"} for key, name in names.items()}
+        return merge(plain, variables.unflatten(values))
+
+    def store_first(self, table: Mapping[str, Any]) -> None:
+        """Store variables for a project that is not declared yet."""
+        self._submit(encode_config(self._group, table), ())
+
+    def _name_secrets(self, values: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the names of the values that the ring has, and those for the others, by key."""
+        kept = self._find_unchanged(values)
+        version = choose_next_version(self._facts.secrets, self._state.facts.now)
+        return kept, {key: name_version(key, version) for key in values if key not in kept}
 
     def _submit(self, body: bytes, unset: tuple[str, ...]) -> int:
         """Return the revision that has the change, or 0 if the project is not declared."""

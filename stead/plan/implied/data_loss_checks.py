@@ -11,7 +11,7 @@ three cases:
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from hart.runtime.local_files import SQLITE_FILE, describe_split
 from stead.missing_lines import MissingLine
@@ -22,6 +22,7 @@ from stead.plan.shared_data import choose_share, find_declared_share
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import list_restricted_domains
 from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.model.spec.spec import Topology
 
 
@@ -35,16 +36,23 @@ def find_data_lines(inputs: Inputs) -> Iterator[MissingLine]:
 
 def _find_emptied_data(inputs: Inputs) -> Iterator[MissingLine]:
     """Yield a line for each running service that a restart would take down."""
+    fleet = inputs.fleet
     for status in inputs.state.fleet.data:
-        name, service = status.service, inputs.fleet.services.get(status.service)
-        if status.emptied_on and service is not None and not service.data.is_disposable:
-            hosts = status.emptied_on
-            yield MissingLine(
-                table=f"service.{name}",
-                line="disposable-data = true",
-                reason=f"{name} has lost or deleted its files on {summarize_names(hosts)}",
-                alternative=f"restore them, or run stead --on {hosts[0]} svc accept-data {name}",
-            )
+        name, service = status.service, fleet.services.get(status.service)
+        if not status.emptied_on or service is None or service.data.is_disposable:
+            continue
+        if name in fleet.restored_services:
+            continue
+        hosts, is_project = status.emptied_on, fleet.owner != FLEET_FILE
+        restoring = "run stead restore ID with an earlier backup" if is_project else "restore them"
+        # The keys of stead.toml concern only the application.
+        has_keys = not is_project or name == name_application(fleet.owner)
+        yield MissingLine(
+            table=fleet.name_table(f"service.{name}"),
+            line="disposable-data = true" if has_keys else "",
+            reason=f"{name} has lost or deleted its files on {summarize_names(hosts)}",
+            alternative=f"{restoring}, or run stead --on {hosts[0]} svc accept-data {name}",
+        )
 
 
 def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
@@ -69,12 +77,23 @@ def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
                 'set shared-data = "/MOUNT/POINT" if its hosts share storage such as NFS, or '
                 + alternative
             )
+        alternative = f"give it a role with one host, or {alternative}"
         yield MissingLine(
-            table=f"service.{name}",
+            table=fleet.name_table(f"service.{name}"),
             line="separate-data = true",
             reason=f"{name} {describe_split(paths or ['its data directory'], count)}",
-            alternative=f"give it a role with one host, or {alternative}",
+            alternative=alternative if fleet.owner == FLEET_FILE else _advise_project(paths),
         )
+
+
+def _advise_project(paths: Sequence[str]) -> str:
+    """Return what a project can do instead of keeping other files on each host."""
+    if any(map(SQLITE_FILE.search, paths)):
+        return "use only one host, or switch to PostgreSQL: stead up --database postgresql"
+    return (
+        "use only one host, set disposable-data = true if the files are only a cache, or store "
+        "them in a database server or an object store"
+    )
 
 
 def _check_sharing(inputs: Inputs, name: str) -> MissingLine | None:
@@ -102,10 +121,12 @@ def _check_sharing(inputs: Inputs, name: str) -> MissingLine | None:
         return _refuse(reason, f"remove shared-data, or run {command}")
     if not fleet.name:
         reason = f"the files of {name} need a directory on the share that no other fleet uses"
-        return MissingLine(table="fleet", line='name = "NAME"', reason=reason)
+        return MissingLine(table=fleet.name_table("fleet"), line='name = "NAME"', reason=reason)
     if not spec.isolate:
         reason = f"{name} needs a user of its own, so that its files have one owner on all hosts"
-        return MissingLine(table=f"service.{name}", line="isolate = true", reason=reason)
+        return MissingLine(
+            table=fleet.name_table(f"service.{name}"), line="isolate = true", reason=reason
+        )
     return None
 
 

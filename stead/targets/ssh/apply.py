@@ -189,7 +189,8 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
         if is_complete:
             plan_new_ring(fleet, options, hostnames)
         # A new fleet generates its backup key on this machine, which a CI job would discard.
-        if fleet.backups.place and not options.dry_run and not list_available_keys(fleet.name):
+        needs_key = bool(fleet.backups.place) and not options.dry_run
+        if needs_key and not list_available_keys(fleet.backup_name):
             refuse_if_new_key_would_be_lost(fleet)
         lines[:0] = setup.plan_replacement()
     elif is_complete and state is not None and state.fleet.revision:

@@ -51,7 +51,7 @@ def watch_stdin(task: AnyTask, stop: threading.Event) -> None:
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
 
-def run(task: AnyTask, stop: threading.Event) -> object:
+def run(task: AnyTask, stop: threading.Event) -> object:  # noqa: C901  One case for each task.
     result: object = None
     match task:
         case tasks.BackUp():
@@ -68,6 +68,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:
             result = restoring.list_backups(task)
         case tasks.ReadNewestBackup():
             result = restoring.read_newest_backup(task)
+        case tasks.ReadSettings():
+            result = restoring.read_contents(task)
         case tasks.Stage():
             result = restoring.stage(task)
         case tasks.ReadUsage():

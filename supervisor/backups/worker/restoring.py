@@ -51,6 +51,7 @@ from supervisor.model.backups.generations import format_generation
 from supervisor.model.backups.moments import LATEST, describe_moment
 from supervisor.model.backups.source_paths import RECOVERY_FILE
 from supervisor.model.backups.tasks import (
+    BackupContents,
     BackupRow,
     Catalog,
     ListBackups,
@@ -58,6 +59,7 @@ from supervisor.model.backups.tasks import (
     ReadCheckpoint,
     ReadGeneration,
     ReadNewestBackup,
+    ReadSettings,
     RestorePoint,
     Stage,
     Switch,
@@ -72,7 +74,7 @@ READ_ATTEMPTS_MAX: Final = 5
 
 
 @contextmanager
-def _open_repositories(task: ListBackups | Stage) -> Iterator[Repositories]:
+def _open_repositories(task: ListBackups | ReadSettings | Stage) -> Iterator[Repositories]:
     if task.source is None:
         yield Repositories(open_data_set(task).open_repository(get_place(task)))
     else:
@@ -160,15 +162,35 @@ def _read_backup(
     task: ReadNewestBackup, repository: Repository, target: Path, snapshot: Snapshot
 ) -> NewestBackup:
     saved_dir, guard = repository.find_saved_dir(snapshot), DiskGuard(target)
-    path = saved_dir / COPIES_DIR / "settings.json"
-    text = repository.download(snapshot.id, path, target, guard).read_bytes()
-    settings = msgspec.json.decode(text, type=ServiceSettings)
+    settings = _read_settings(repository, snapshot, saved_dir, target)
     if not task.dry_run:
         path = saved_dir / kept_packages.DIRECTORY
         packages = repository.download(snapshot.id, path, target, guard)
         for archive in packages.glob("*.hart"):  # A host verifies them when it installs them.
             kept_packages.link(archive.name, [packages], ROOT.artifacts)
-    return NewestBackup(at=snapshot.at, has_data=settings.has_data, group=settings.group)
+    return NewestBackup(
+        id=snapshot.id, at=snapshot.at, has_data=settings.has_data, group=settings.group
+    )
+
+
+def _read_settings(
+    repository: Repository, snapshot: Snapshot, saved_dir: Path, target: Path
+) -> ServiceSettings:
+    path = saved_dir / COPIES_DIR / "settings.json"
+    text = repository.download(snapshot.id, path, target, DiskGuard(target)).read_bytes()
+    return msgspec.json.decode(text, type=ServiceSettings)
+
+
+def read_contents(task: ReadSettings) -> BackupContents:
+    with _open_repositories(task) as repositories, _borrow_data_set(task) as data:
+        snapshots = sorted(repositories.list_snapshots(), key=attrgetter("at"))
+        if task.source is None or not task.source.is_extract:  # An extract has other IDs.
+            snapshots = [item for item in snapshots if item.id == task.backup_id]
+        if not snapshots:
+            raise NotFoundError(f"backup {task.backup_id}", "does not exist any more")
+        saved_dir = repositories.backups.find_saved_dir(snapshots[0])
+        settings = _read_settings(repositories.backups, snapshots[0], saved_dir, data.directory)
+    return BackupContents(has_data=settings.has_data, group=settings.group)
 
 
 # --- Staging

@@ -46,7 +46,7 @@ def _read_values(table: Table) -> dict[KeyPath, Any]:
     return {path: value for path, value in flatten_leaves(table).items() if value != {}}
 
 
-def _list_owned(scope: ConfigScope) -> set[KeyPath]:
+def list_owned(scope: ConfigScope) -> set[KeyPath]:
     return {*scope.implied_keys, *(tuple(key.split(".")) for key in scope.secret_keys)}
 
 
@@ -65,7 +65,7 @@ def hand_over(
     """Return a declaration that no longer owns these keys, or raise ConfigError for a fixed one."""
     group = str(spec.service_group)
     scope = declaration.config_scopes.get(group, ConfigScope())
-    taken = {path for path in _list_owned(scope) if _overlaps(path, paths)}
+    taken = {path for path in list_owned(scope) if _overlaps(path, paths)}
     if fixed := sorted(name_key(path) for path in taken if _is_fixed(path, spec)):
         raise ConfigError(
             ", ".join(fixed),
@@ -93,7 +93,7 @@ def hand_over(
 
 def keep_owning(scope: ConfigScope, paths: Collection[KeyPath]) -> ConfigScope:
     """Return a scope that also owns the keys which a failed deployment was to remove."""
-    further = set(paths) - _list_owned(scope)
+    further = set(paths) - list_owned(scope)
     return replace(scope, implied_keys=tuple(sorted({*scope.implied_keys, *further})))
 
 
@@ -101,7 +101,7 @@ def build_rollback_config(
     current: Table, target: Table, scope: ConfigScope, spec: ServiceSpec
 ) -> dict[str, Any]:
     """Return the target's variables, with the present fixed tables and keys of the file."""
-    owned = _list_owned(scope)
+    owned = list_owned(scope)
 
     def is_kept(path: KeyPath) -> bool:
         return _is_fixed(path, spec) or _overlaps(path, owned)

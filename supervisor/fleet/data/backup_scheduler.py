@@ -42,7 +42,9 @@ from supervisor.fleet.core.data_reports import (
     Generation,
 )
 from supervisor.fleet.core.data_start_rules import Situation
-from supervisor.fleet.core.declaration import DeclaredBackups
+from supervisor.fleet.core.declaration import ConfigScope, DeclaredBackups
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
+from supervisor.fleet.core.project_variables import list_owned
 from supervisor.fleet.core.service_backup_record import collect_record
 from supervisor.fleet.data import checkpoints
 from supervisor.fleet.data.observer import get_kind
@@ -354,7 +356,16 @@ class ServiceBackups:
         if view.declaration.secret_versions:  # A stored value is saved only once it is in use.
             inputs += sorted(map(str, references(service.run.cfg or {}).values()))
             inputs += [name_secret_in_use(host, SECRETS_GROUP, URL_SECRET_NAME)]
+        if config := self._read_project_config(view, service):
+            inputs.append(config)
         return hash16(encode(inputs)).hex()[:16]
+
+    def _read_project_config(self, view: RingView, service: Service) -> str:
+        """Return the configuration of a project's application, or "" for any other service."""
+        if self._name != name_application(view.declaration.owner):
+            return ""
+        document = self._host.group_configs.current(service.spec.service_group)
+        return document.values_text if document is not None else ""
 
     def _collect_group(self, view: RingView, service: Service) -> SavedGroup:
         host, group, release = self._host, service.spec.service_group, str(service.release or "")
@@ -368,14 +379,19 @@ class ServiceBackups:
         files = {
             file.name: b64encode(file.data).decode() for file in host.group_files.files(group)[0]
         }
-        return SavedGroup(
+        saved = SavedGroup(
             secrets=read_saved_secrets(host, view.declaration, str(group), service.run.cfg or {}),
             files=files,
             documents=documents,
             release=release,
-            alerts=read_saved_secrets(host, view.declaration, SECRETS_GROUP, {}),
             record=to_plain(collect_record(view.declaration, self._name, release)),
         )
+        if view.declaration.owner == FLEET_FILE:  # A project's key must not open a shared webhook.
+            alerts = read_saved_secrets(host, view.declaration, SECRETS_GROUP, {})
+            return replace(saved, alerts=alerts)
+        scope = view.declaration.config_scopes.get(str(group), ConfigScope())
+        config = self._read_project_config(view, service)
+        return replace(saved, config=config, file_keys=tuple(sorted(list_owned(scope))))
 
     async def _back_up(
         self,

@@ -15,23 +15,28 @@ from supervisor.api.commands.services.svc_lookup import build_unknown_service_er
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data import checkpoints
 from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.messages import (
     AcceptData,
     BackUpService,
+    GetProjectBackupKey,
     InspectBackups,
     ListServiceBackups,
+    ReadBackupSettings,
 )
 from supervisor.fleet.data.ring_view import RingView
-from supervisor.fleet.data.source_handlers import read_own_access
+from supervisor.fleet.data.source_handlers import complete_source, read_own_access
 from supervisor.fleet.data.worker_tasks import run_task
 from supervisor.model.backups.tasks import (
+    BackupContents,
     Catalog,
     ListBackups,
     NewestBackup,
     ReadNewestBackup,
+    ReadSettings,
 )
 from supervisor.model.spec.spec import validate_service_name
 from supervisor.service.instance import Service
@@ -96,3 +101,23 @@ async def inspect_backups(
     location = replace(location, access=location.access or read_own_access(host, location.place))
     task = ReadNewestBackup(service=name, location=location, dry_run=request.dry_run)
     return await run_task(host, task)
+
+
+@handler()
+async def get_project_key(host: Host, request: GetProjectBackupKey, _: ProgressCallback) -> str:
+    declaration = require_backups(host, request.service).declaration
+    if declaration.owner == FLEET_FILE:
+        raise NotFoundError(f"service {request.service}", "belongs to no project")
+    return read_location(host, declaration.backups, request.service).key
+
+
+@handler()
+async def read_settings(
+    host: Host, request: ReadBackupSettings, _: ProgressCallback
+) -> BackupContents:
+    name, source = request.service, request.source
+    task = ReadSettings(service=validate_service_name(name), backup_id=request.backup_id)
+    if source is not None:
+        return await run_task(host, replace(task, source=complete_source(host, source)))
+    location = read_location(host, require_backups(host, name).declaration.backups, name)
+    return await run_task(host, replace(task, location=location))

@@ -5,6 +5,7 @@ from supervisor.base.control.messages import Duration, OperatorRole, Request
 from supervisor.fleet.core.data_reports import DataStatus, RestoreId
 from supervisor.fleet.messages import PublishFleet
 from supervisor.model.backups.tasks import (
+    BackupContents,
     BackupSource,
     Catalog,
     Location,
@@ -73,3 +74,17 @@ class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=T
     service: str
     location: Location
     dry_run: bool = False
+
+
+class GetProjectBackupKey(Request[str], tag="data project key", kw_only=True):
+    """Return the backup key of a project's service. This needs the control socket."""
+
+    service: str
+
+
+class ReadBackupSettings(Request[BackupContents], tag="data settings", kw_only=True):
+    """Return the variables and secrets in a backup. This needs the control socket."""
+
+    service: str
+    backup_id: str
+    source: BackupSource | None = None

@@ -23,7 +23,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import DeniedError, FormatError, NotFoundError, UnavailableError
+from steadlib.errors import ConflictError, DeniedError, FormatError, NotFoundError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands.handlers import handler
@@ -36,6 +36,7 @@ from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.source_messages import (
+    AdoptTransfer,
     DescribeRepository,
     DiscardTransfer,
     ExportExtract,
@@ -234,6 +235,28 @@ async def receive_piece(host: Host, request: ReceivePiece, _: ProgressCallback) 
             make_dirs(directory, mode=0o700)
         DiskGuard(directory, is_strict=True).check()
         request.piece.write(directory)
+
+
+@handler()
+async def adopt_transfer(host: Host, request: AdoptTransfer, _: ProgressCallback) -> None:
+    name = validate_service_name(request.service)
+    if BackupPlace.parse(request.place).kind != "folder":
+        raise FormatError(request.place, "is not a directory")
+    source = locate_repository(host.root, BackupSource(service=name, transfer=request.transfer))
+    target = locate_repository(host.root, BackupSource(service=name, place=request.place))
+    with translate_os_errors(Path(target)):
+        await asyncio.to_thread(_move_repository, Path(source), Path(target))
+
+
+def _move_repository(source: Path, target: Path) -> None:
+    """Move a repository, which appears only once it is complete, even on another file system."""
+    if target.exists():
+        raise ConflictError(str(target), "already exists", next="move it away, or omit --from")
+    make_dirs(target.parent, mode=0o700)
+    incomplete = target.with_name(f".{target.name}.incomplete")
+    shutil.rmtree(incomplete, ignore_errors=True)
+    shutil.move(source, incomplete)
+    incomplete.rename(target)
 
 
 @handler()

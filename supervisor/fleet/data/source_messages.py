@@ -114,3 +114,11 @@ class ReceivePiece(Request[None], tag="data receive", kw_only=True):
 class DiscardTransfer(Request[None], tag="data discard", kw_only=True):
     required_role = OperatorRole.ADMINISTER
     transfer: TransferName
+
+
+class AdoptTransfer(Request[None], tag="data adopt", kw_only=True):
+    """Move a transfer to a directory without backups of a service. This needs the socket."""
+
+    transfer: TransferName
+    service: str
+    place: str

@@ -109,12 +109,18 @@ class SavedGroup(Struct, frozen=True, kw_only=True):
     release: str = ""
     alerts: dict[str, str] = {}  # The secrets of the ring's webhook.
     record: dict[str, Any] = {}  # What the fleet's declaration records about the service.
+    config: str = ""  # The TOML of a project's application, whose file lacks its variables.
+    file_keys: tuple[tuple[str, ...], ...] = ()  # The keys in it that are no variables.
 
 
-class NewestBackup(Struct, frozen=True, kw_only=True):
-    at: float
+class BackupContents(Struct, frozen=True, kw_only=True):
     has_data: bool
     group: SavedGroup
+
+
+class NewestBackup(BackupContents, frozen=True, kw_only=True):
+    id: str = ""
+    at: float
     problem: str = ""  # Why a newer backup has been passed over.
 
 
@@ -208,6 +214,11 @@ class ReadNewestBackup(Task[NewestBackup | None], frozen=True, kw_only=True):
     """
 
     dry_run: bool
+
+
+class ReadSettings(Task[BackupContents], frozen=True, kw_only=True):
+    backup_id: str
+    source: BackupSource | None = None  # It replaces the location.
 
 
 # --- Restores
@@ -377,6 +388,7 @@ AnyTask = (
     | ReadUsage
     | ListBackups
     | ReadNewestBackup
+    | ReadSettings
     | Stage
     | Extract
     | Convert

@@ -106,6 +106,7 @@ class DataWorker:
             tasks.FetchLog: self._fetch_log,
             tasks.ListBackups: self._list,
             tasks.ReadNewestBackup: self._read_newest,
+            tasks.ReadSettings: self._read_settings,
             tasks.Stage: self._stage,
             tasks.Extract: self._extract,
             tasks.Switch: self._switch,
@@ -180,9 +181,13 @@ class DataWorker:
     def _read_newest(self, _, task):
         for item in self._open(task)[-1:]:
             return tasks.NewestBackup(
-                at=item.at, has_data=item.task.has_data, group=item.task.group
+                id=item.id, at=item.at, has_data=item.task.has_data, group=item.task.group
             )
         return None
+
+    def _read_settings(self, _, task):
+        saved = next(item.task for item in self._open(task) if item.id == task.backup_id)
+        return tasks.BackupContents(has_data=saved.has_data, group=saved.group)
 
     def _choose(self, task):
         saved = [item for item in self._open(task) if item.at <= (task.at or inf)]

@@ -1,0 +1,64 @@
+"""Find a project's backup key, which its hosts and each machine that deploys it have."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from stead.apply import backup_keys
+from stead.apply.ring import Ring
+from stead.files.fleet_file import FleetFile
+from stead.hosts import local_backup_keys
+from stead.plan.placement import place_services
+from stead.plan.ring_state import RingState
+from steadlib.errors import SteadError, UsageError
+from supervisor.fleet.data.messages import GetProjectBackupKey
+from supervisor.model.backups.keys import generate_key
+
+
+def find_available_key(state: RingState) -> str:
+    """Return the key that the ring uses if this machine has it, or else ""."""
+    fingerprint = state.fleet.declaration.backups.key_name
+    keys = backup_keys.list_available_keys(state.backup_name)
+    return next((key for key in keys if backup_keys.compute_fingerprint(key) == fingerprint), "")
+
+
+def keep_key(ring: Ring, state: RingState) -> str:
+    """Save the key that the ring uses on this machine. Return it, or "" if nobody has it."""
+    if key := find_available_key(state) or _fetch_key(ring, state):
+        backup_keys.save_new_key(state.backup_name, key)
+    return key
+
+
+def _fetch_key(ring: Ring, state: RingState) -> str:
+    declaration = state.fleet.declaration
+    hosts = place_services(declaration, state)
+    for service in declaration.backups.services:
+        for host in sorted(filter(state.is_reachable, hosts[service])):
+            with suppress(SteadError):  # Another host may have it.
+                return ring.send_to(host, GetProjectBackupKey(service=service))
+    return ""
+
+
+def refuse_if_only_hosts_keep_key(fleet: FleetFile, state: RingState) -> None:
+    """Refuse a new location whose backups could not be read after the loss of the hosts."""
+    earlier = state.fleet.declaration.backups
+    if not earlier.key_name or earlier.place == fleet.backups.place:
+        return
+    if not (backup_keys.can_keep_new_key(fleet) or find_available_key(state)):
+        raise UsageError(
+            f"the backup key of {fleet.owner}",
+            "may exist only on the hosts, so the backups could not be read after their loss",
+            next="run this command in a terminal on your own machine, which saves the key; or set "
+            f"{local_backup_keys.KEY_VARIABLE} to that key",
+        )
+
+
+def list_first_keys(fleet: FleetFile) -> list[str]:
+    """Return the keys to try for a project that has none, the preferred one first.
+
+    A stored key may be that of another project with the same name, so a new key precedes it.
+    """
+    available = backup_keys.list_available_keys(fleet.backup_name)
+    if local_backup_keys.read_supplied_keys() or not backup_keys.can_keep_new_key(fleet):
+        return available
+    return [generate_key(), *available]

@@ -1,0 +1,85 @@
+"""Carry out `stead backup` for all services of a project, each of which has its own repository."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from stead.apply.project_backup_key import keep_key
+from stead.cli.fleet import backup
+from stead.cli.project import connecting
+from stead.files.backup_and_data_settings import format_location, name_backups, name_directory
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_file import Project
+from stead.files.project_translation import name_owner
+from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.plan.ring_state import RingState
+from stead.project_location import PROJECT_FILE
+from steadlib.cli.console import show_outcome
+from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UsageError
+
+
+def name_project_backups(project: Project) -> str:
+    return name_backups("", name_owner(project))
+
+
+def list_backed_up(project: Project, state: RingState) -> tuple[str, ...]:
+    """Return the services that have backups, or raise NotFoundError if there are none."""
+    if services := state.fleet.declaration.backups.services:
+        return services
+    raise build_no_backups_error(project)
+
+
+def build_no_backups_error(project: Project) -> NotFoundError:
+    advice = project.format_command("up")
+    if project.backup_schedule == BACKUPS_DISABLED:
+        advice = f"remove backup-at from {PROJECT_FILE}; {advice}"
+    return NotFoundError(project.service, "is not backed up", next=advice)
+
+
+def list_copy(project: Project, directory: Path, *, as_json: bool) -> None:
+    catalogs = backup.read_copied_catalogs(directory, name_project_backups(project), ())
+    backup.show_catalogs(catalogs, as_json=as_json, is_by_time=True)
+
+
+def list_backups(checkout: ProjectDirectory, *, as_json: bool) -> None:
+    with connecting.open_project(checkout) as opened:
+        services = list_backed_up(checkout.project, opened.state)
+        keep_key(opened.ring, opened.state)
+        backup.show_backups(opened.ring, opened.state, services, as_json=as_json)
+
+
+def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_json: bool) -> None:
+    project = checkout.project
+    with connecting.open_project(checkout) as opened:
+        ring, state = opened.ring, opened.state
+        services = list_backed_up(project, state)
+        keep_key(ring, state)
+        _require_running(project, state)
+        try:
+            statuses = backup.make_backups(ring, state, services, copy_to, test=test)
+        except SteadError as error:
+            has_hosts = all(backup.list_reachable_hosts(state, name) for name in services)
+            if isinstance(error, UsageError) or not has_hosts:
+                raise
+            advice = error.next or f"fix the problem, then run: {project.format_command('backup')}"
+            raise ServiceError("the backup", f"has failed: {error}", next=advice) from None
+    location = format_location(state.fleet.declaration.backups.place)
+    text = f"saved to {location}; restore test passed" if test else f"saved to {location}"
+    if copy_to is not None:
+        text += f"; copied to {copy_to / name_directory(state.backup_name)}"
+    result = {
+        "place": location,
+        "saved": min(status.saved for status in statuses),
+        "tested": min(status.tested for status in statuses),
+    }
+    show_outcome(result, text, as_json=as_json)
+
+
+def _require_running(project: Project, state: RingState) -> None:
+    if not state.fleet.declaration.services[project.service].parse().should_run:
+        raise ConflictError(
+            project.service,
+            "is stopped, and only a running project can be backed up",
+            next=f"{project.format_command('up')}; to keep visitors out meanwhile: "
+            f"{project.format_command('maintenance on')}",
+        )

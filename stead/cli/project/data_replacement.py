@@ -1,0 +1,250 @@
+"""Prepare a restore of a project whose data stays on its hosts.
+
+Each service has its own backups. An ID names one of them, and the other services return to the
+moment of that backup. The variables come from the application's backup, even if it has no files.
+
+The data, the variables and the release are one change, which the hosts undo as a whole if the
+application fails.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+from msgspec.structs import replace
+
+from stead.apply.options import ApplyOptions
+from stead.apply.outdated_checkout import Clone, UndoPolicy
+from stead.apply.project_backup_key import keep_key
+from stead.apply.ring import Ring
+from stead.cli.fleet import backup
+from stead.cli.fleet.restore import PartChooser
+from stead.cli.fleet.restore_sources import OtherProject, SourceOptions
+from stead.cli.project.backing_up import list_backed_up
+from stead.cli.project.connecting import translate_for_ring
+from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
+from stead.cli.project.saved_variables import read_saved_variables
+from stead.cli.project.variable_store import VariableStore
+from stead.clones import get_deployer_name
+from stead.files.completed_fleet import FleetWithBackups
+from stead.files.fleet_file import FleetFile
+from stead.files.project_directory import ProjectDirectory
+from stead.hosts.confirmation import confirm_plan
+from stead.plan import restore_plan
+from stead.plan.restore_plan import RestorePart
+from stead.plan.ring_state import RingState
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError, NotFoundError, UsageError, joined
+from supervisor.fleet.core.group_comparison import without_keys
+from supervisor.fleet.core.project_history import Entry
+from supervisor.fleet.data.messages import ReadBackupSettings, RestoreService
+from supervisor.fleet.project_messages import GetProjectHistory
+from supervisor.model.backups.moments import LATEST, describe_moment
+from supervisor.model.backups.tasks import BackupContents, BackupRow, SavedGroup
+from supervisor.model.backups.undo_ids import is_undo_id
+
+
+class DataReplacement:
+    """One restore. `cleanup` deletes what is sent to the hosts for it."""
+
+    def __init__(
+        self,
+        checkout: ProjectDirectory,
+        wish: RestoreWish,
+        origin: OtherProject | None,
+        ring: Ring,
+        state: RingState,
+        cleanup: ExitStack,
+    ) -> None:
+        self._checkout, self._project = checkout, checkout.project
+        self._wish, self._origin = wish, origin
+        self._ring, self._state, self._cleanup = ring, state, cleanup
+        self._choosers: list[PartChooser] = []
+
+    def prepare(self, fleet: FleetFile, options: ApplyOptions) -> PreparedRestore:
+        wish, moment = self._wish, self._wish.at
+        keep_key(self._ring, self._state)
+        if wish.before_release:
+            deployment, earlier = self._find_deployment()
+            moment = deployment.at - restore_plan.BEFORE_REVISION_S
+            if self._origin is None and not wish.force:
+                fleet, options = self._return_to_release(earlier, fleet, options)
+        services = sorted(self._state.fleet.declaration.services.keys() & fleet.services.keys())
+        prepared = FleetWithBackups.start_from(fleet)
+        if is_undo_id(wish.backup_id):
+            return self._add_parts(prepared, options, self._find_replaced_data(services))
+        parts = [self._choose(request) for request in self._build_requests(services, moment)]
+        application = next(part for part in parts if part.request.service == self._project.service)
+        contents = self._read_contents(application)
+        has_files = backup.get_status(self._state, self._project.service).has_data
+        if fleet.services[self._project.service].data.is_disposable or not (
+            has_files or contents.has_data
+        ):
+            parts.remove(application)
+        if self._origin is None:
+            if not parts:  # Any part would make the deployment ask.
+                moment_text = describe_moment(application.point.at)
+                confirm_plan([f"restore the variables of {moment_text}"], yes=options.yes)
+            variables = {str(self._project.group): self._stage_variables(contents.group)}
+            prepared = replace(prepared, restored_variables=variables)
+        elif not parts:
+            raise NotFoundError(f"environment {self._origin.environment}", "has no data to restore")
+        for chooser in self._choosers:
+            chooser.back_up_replaced_files()
+        return self._add_parts(prepared, options, parts, application)
+
+    def _add_parts(
+        self,
+        fleet: FleetWithBackups,
+        options: ApplyOptions,
+        parts: Sequence[RestorePart],
+        application: RestorePart | None = None,
+    ) -> PreparedRestore:
+        if parts:
+            plan = restore_plan.plan_restore(parts, self._state.fleet.declaration)
+            options = replace(options, restore=plan)
+        points = {part.request.service: part.point for part in (application, *parts) if part}
+        ids = [point.backup_id for point in points.values()]
+        return PreparedRestore(
+            fleet=replace(fleet, restored_services=tuple(part.request.service for part in parts)),
+            options=options,
+            backup_id=next((item for item in ids if item.startswith(self._wish.backup_id)), ids[0]),
+            moments={name: point.files_at or point.at for name, point in points.items()},
+        )
+
+    # --- The release
+
+    def _find_deployment(self) -> tuple[Entry, Entry]:
+        ring = self._ring
+        if self._origin is not None:
+            if self._origin.opened is None:
+                cause = "needs the other environment's hosts, which --from does not ask"
+                raise UsageError("--before-release", cause, next="name the moment with --at")
+            ring, _ = self._origin.opened
+        history = ring.send(GetProjectHistory()).entries[::-1]
+        return restore_plan.find_project_deployment(history, self._wish.before_release)
+
+    def _return_to_release(
+        self, earlier: Entry, fleet: FleetFile, options: ApplyOptions
+    ) -> tuple[FleetFile, ApplyOptions]:
+        """Return the file and the options that deploy an earlier release, not the checkout."""
+        builds = {build.release for build in self._state.fleet.declaration.builds}
+        if earlier.is_built and earlier.release not in builds:
+            source = f"commit {earlier.commit}" if earlier.commit else "its source"
+            advice = f"check out {source}, and add --force"
+            raise ConflictError(f"release {earlier.number}", "is no longer stored", next=advice)
+        say(f"returning to release {earlier.number}; --force would deploy this directory instead")
+        clone = None
+        if earlier.checkout is not None:
+            author = get_deployer_name(self._checkout.path)
+            clone = Clone(
+                fleet.path, replace(earlier.checkout, by=author), undo_policy=UndoPolicy.ALLOW
+            )
+        pinned = replace(options.builds, pinned={self._project.service: earlier.release})
+        options = replace(options, builds=pinned, clone=clone)
+        binds = tuple(
+            sorted(bind.name for bind in fleet.services[self._project.service].spec.binds)
+        )
+        if binds != earlier.binds:
+            fleet = translate_for_ring(self._checkout, self._state, earlier.binds)
+        return fleet, options
+
+    # --- The data
+
+    def _build_request(self, service: str) -> RestoreService:
+        wish = self._wish
+        return RestoreService(
+            service=service, allows_differences=wish.allows_differences, job_wait_s=wish.job_wait_s
+        )
+
+    def _build_requests(
+        self, services: Sequence[str], moment: float | None
+    ) -> list[RestoreService]:
+        owner, row = self._find_backup(services) if self._wish.backup_id else ("", None)
+        requests = []
+        for name in services:
+            request, at = self._build_request(name), moment
+            follows_log = moment is not None and name_kind(self._project, name) == "postgresql"
+            if row is not None and not follows_log:
+                if name == owner:
+                    requests.append(replace(request, backup_id=row.id))
+                    continue
+                at = row.at
+            requests.append(
+                replace(request, at=None if at == LATEST else at, is_latest=at == LATEST)
+            )
+        return requests
+
+    def _name_source(self, service: str) -> str:
+        """Return the service whose backups a service gets."""
+        if self._wish.origin is None:
+            return service
+        return self._wish.origin.project.service + service.removeprefix(self._project.service)
+
+    def _find_backup(self, services: Sequence[str]) -> tuple[str, BackupRow]:
+        """Return the backup with the wished ID, and the service that gets it."""
+        origin, backup_id = self._origin, self._wish.backup_id
+        sources = {self._name_source(name): name for name in services}
+        errors = []
+        if (directory := self._wish.directory) is not None:
+            backup_name = origin.backup_name if origin else self._state.backup_name
+            catalogs = backup.read_copied_catalogs(directory, backup_name, list(sources))
+        else:
+            ring, state = origin.opened if origin and origin.opened else (self._ring, self._state)
+            names = sources.keys() & list_backed_up(self._project, state)
+            histories = {name: backup.fetch_history(ring, state, name) for name in sorted(names)}
+            catalogs = {name: history.catalog for name, history in histories.items()}
+            errors = [error for history in histories.values() for error in history.errors]
+        matches = [
+            (sources[name], row)
+            for name, catalog in catalogs.items()
+            for row in catalog.backups
+            if name in sources and (row.id.startswith(backup_id) or backup_id.startswith(row.id))
+        ]
+        subject = f"backup {backup_id[:64]}"
+        if len(matches) > 1:
+            raise UsageError(subject, "matches several backups", next="pass the whole ID")
+        if not matches:
+            raise joined(
+                [NotFoundError(subject, "was not found", next="stead backup --list"), *errors]
+            )
+        return matches[0]
+
+    def _choose(self, request: RestoreService) -> RestorePart:
+        name = request.service
+        if backup.has_separate_data(self._state, name) and not request.backup_id:
+            advice = f"pass the ID of one host's backup of {name} from stead backup --list"
+            raise ConflictError(name, "has other files on each host", next=advice)
+        sources = SourceOptions(directory=self._wish.directory)
+        if self._origin is not None:
+            sources = replace(sources, project=self._origin, service=self._name_source(name))
+        self._choosers.append(PartChooser(self._ring, self._state, sources, self._cleanup))
+        return self._choosers[-1].choose(request, None)
+
+    def _find_replaced_data(self, services: Sequence[str]) -> list[RestorePart]:
+        """Return a part for each service whose data the restore with the wished ID has replaced."""
+        parts, errors = [], []
+        for name in services:
+            request = replace(self._build_request(name), backup_id=self._wish.backup_id)
+            backup.choose_host(self._state, name)  # An unreachable host may have replaced data.
+            try:
+                parts.append(self._choose(request))
+            except NotFoundError as error:
+                errors.append(error)
+        if not parts:
+            raise errors[0]
+        return parts
+
+    # --- The variables
+
+    def _read_contents(self, part: RestorePart) -> BackupContents:
+        request = ReadBackupSettings(
+            service=part.request.service, backup_id=part.point.backup_id, source=part.request.source
+        )
+        return self._ring.send_to(part.host, request)
+
+    def _stage_variables(self, saved: SavedGroup) -> dict[str, object]:
+        group, store = self._project.group, VariableStore(self._checkout, self._ring, self._state)
+        present = without_keys(store.read_config(), self._state.get_group(group).file_keys)
+        return store.stage(*read_saved_variables(saved, str(group), present))

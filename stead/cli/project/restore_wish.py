@@ -1,0 +1,40 @@
+"""What `stead restore` is asked to do for a project, and what it has done."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec import Struct
+
+from stead.apply.options import ApplyOptions
+from stead.files.completed_fleet import FleetWithBackups
+from stead.files.project_directory import ProjectDirectory
+from stead.files.project_file import Project
+from supervisor.model.backups.data_loss import FILES
+
+
+class RestoreWish(Struct, frozen=True, kw_only=True):
+    """The command's options. An infinite `at` is the latest moment."""
+
+    backup_id: str = ""
+    at: float | None = None
+    before_release: str = ""
+    directory: Path | None = None  # `--from`
+    origin: ProjectDirectory | None = None  # `--from-env`
+    allows_differences: bool = False
+    job_wait_s: float
+    force: bool = False
+
+
+class PreparedRestore(Struct, frozen=True, kw_only=True):
+    """The apply that carries a restore out. `moments` has the time of each service's data."""
+
+    fleet: FleetWithBackups
+    options: ApplyOptions
+    backup_id: str
+    moments: dict[str, float]
+
+
+def name_kind(project: Project, service: str) -> str:
+    """Return the kind of a service's data, such as `files` or `postgresql`."""
+    return FILES if service == project.service else service.removeprefix(f"{project.service}-")

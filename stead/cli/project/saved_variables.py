@@ -1,0 +1,42 @@
+"""Take a project's variables and secrets from a backup of its application.
+
+The keys that Stead derives from `stead.toml` are left out, because the deployment sets them again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hart.config.secret_reference import RING, references
+from hart.toml import loads
+from steadlib.errors import ConflictError
+from supervisor.fleet.core.group_comparison import without_keys
+from supervisor.fleet.core.project_variables import list_changed_keys, name_key
+from supervisor.model.backups.tasks import SavedGroup
+from supervisor.model.secrets.versions import split_name
+
+
+def read_saved_variables(
+    saved: SavedGroup, group: str, present: Mapping[str, Any]
+) -> tuple[dict[str, Any], dict[str, str]]:
+    """Return the plain variables, and the secrets by dotted key.
+
+    `present` has the variables of now. If a user has since set a key that Stead had generated, such
+    as SECRET_KEY, its generated value returns as a variable.
+    """
+    present_names = list_changed_keys({}, present)
+    derived = [path for path in saved.file_keys if name_key(path) not in present_names]
+    table = without_keys(loads(saved.config, thing="the configuration in the backup"), derived)
+    secrets = {}
+    for keys, reference in references(table).items():
+        owner, _, name = reference.name.partition("/")
+        path = tuple(key for key in keys if isinstance(key, str))
+        if reference.source != RING or owner != group or path != keys:
+            continue
+        value = saved.secrets.get(name, saved.secrets.get(split_name(name)[0]))
+        if value is None:
+            cause = f"lacks the value of {name_key(path)}"
+            raise ConflictError("the backup", cause, next="choose another one: stead backup --list")
+        secrets[path] = value
+    return without_keys(table, secrets), {".".join(path): value for path, value in secrets.items()}

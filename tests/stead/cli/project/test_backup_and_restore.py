@@ -1,0 +1,296 @@
+"""`stead backup` and `stead restore` save and return a project in a simulated ring."""
+
+import shutil
+from contextlib import ExitStack
+
+import pytest
+from msgspec.structs import replace
+
+from hart.toml import dumps
+from stead.apply.main_flow import apply_to_target
+from stead.apply.packages.build_machines import BuildMachines
+from stead.apply.ring import Ring
+from stead.apply.target import Target
+from stead.cli.project import backup, deploying
+from stead.files.fleet_file import parse_fleet_file
+from stead.hosts import local_backup_keys
+from stead.plan.host_setup import HostSetup
+from stead.project.up import Result
+from supervisor.base import clock
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
+from tests.support.sim.fleet import fleet_files, projects
+from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
+from tests.support.sim.fleet.locked_ring import list_documents
+from tests.support.sim.fleet.owners import is_healthy, owned_by
+from tests.support.sim.fleet.projects import BAD, GOOD, NEWER
+from tests.support.sim.fleet.service import DEFAULTS
+
+shop, environ = projects.shop, fleet_files.environ
+pytestmark = [pytest.mark.simulation, pytest.mark.long]
+USAGE, NOT_FOUND, CONFLICT, DENIED, FAILED = 2, 5, 6, 8, 11
+SERVER = "shop-redis"
+
+
+class BackedUpShop:
+    """The project. Its fields stand for `stead.toml` and the checkout, which a restore deploys."""
+
+    def __init__(self, shop):
+        self.fleet, self.run, self.read_json = shop.fleet, shop.run, shop.read_json
+        self.read_running, self.read_config = shop.read_running, shop.read_config
+        self.host, self.list_history = shop.host, shop.list_history
+        self.release, self.location, self.hosts = GOOD, DEFAULT_LOCATION, {"h1": ["web"]}
+        self.application = {}
+        self.server = self.fleet.publish(
+            "t/db/1", {"default.toml": DEFAULTS.replace("8080", "6000")}
+        )
+
+    def build_document(self, service="shop"):
+        application = {"ident": self.release, "roles": ["web"], "update_strategy": "rolling"}
+        services = {
+            service: application | {"update": {"min_healthy_time": "2s"}} | self.application
+        }
+        if any("db" in roles for roles in self.hosts.values()):
+            services[SERVER] = {"ident": str(self.server), "roles": ["db"]}
+        settings = {"backup-to": self.location, "isolate": False, "private-network": False}
+        return {"fleet": settings, "hosts": self.hosts, "service": services}
+
+    def up(self, code=0, owner="shop"):
+        text = dumps(self.build_document(owner.replace(".", "-")))
+        with owned_by(owner):
+            result = fleet_files.apply(self.fleet, text, "--yes", "--retry", code=code)
+        self.fleet.wait(30)
+        return result
+
+    def deploy(self, checkout, options, *, adjust, **_):
+        document = self.build_document()
+        fleet = parse_fleet_file(document, str(checkout.path / "stead.toml"), owner="shop")
+        with ExitStack() as cleanup:
+            machines = BuildMachines(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
+            target = Target(ring=Ring.choose(None, "shop"), setup=HostSetup(), machines=machines)
+            fleet, options = adjust(target, fleet, options, target.ring.fetch_state())
+            if release := options.builds.pinned.get("shop"):  # The simulator builds nothing.
+                fleet = fleet.with_releases({"shop": type(self.server).parse(release)})
+                options = replace(options, builds=replace(options.builds, pinned={}))
+            apply_to_target(target, fleet, replace(options, as_json=False))
+        return Result(
+            service="shop",
+            release=self.release,
+            commit=None,
+            has_uncommitted_changes=False,
+            hosts=[],
+            addresses=[],
+        )
+
+    def write(self, name, service="shop", host=0):
+        (get_data_dir(self.fleet.hosts[host], service) / name).touch()
+        self.fleet.wait(30)
+
+    def back_up(self):
+        self.run("backup")
+        self.fleet.wait(5)
+        return self.read_json("backup", "--list")[-1]["id"]
+
+    def refuse(self, *arguments, code):
+        documents = list_documents(self.host)
+        result = self.run(*arguments, code=code)
+        assert list_documents(self.host) == documents
+        return result
+
+
+@pytest.fixture
+def project(shop, monkeypatch, tmp_path):
+    project = BackedUpShop(shop)
+    deploy = deploying.redirect_stdout
+
+    def deploy_quietly(*arguments, **options):
+        with deploy(deploying.sys.stderr):
+            return project.deploy(*arguments, **options)
+
+    monkeypatch.setattr(backup, "uses_fleet_engine", lambda: True)
+    monkeypatch.setattr(deploying, "deploy", deploy_quietly)
+    monkeypatch.setattr(local_backup_keys, "get_state_dir", lambda: tmp_path / "state")
+    return project
+
+
+def list_keys(project):
+    saved = project.fleet.data_worker.backups
+    return {place: items[-1].task.location.key for (place, _), items in saved.items() if items}
+
+
+def test_each_owner_has_its_own_directory_and_key(project, environ):
+    environ |= BACKUP_KEY
+    project.location = LOCATION
+    project.up()
+    project.hosts = {"h2": ["web"]}
+    project.up(owner="shop.staging")
+    project.hosts = {"h3": ["web"]}
+    document = project.build_document("site")
+    document["fleet"]["name"] = "fleet"
+    fleet_files.apply(project.fleet, dumps(document), "--yes")
+    project.fleet.wait(30)
+
+    keys = list_keys(project)
+    names = ("shop.project", "shop.staging.project", "fleet.fleet")
+    assert keys.keys() == {f"{LOCATION}/{name}" for name in names}
+    assert len({*keys.values(), *BACKUP_KEY.values()}) == 4
+    project.run("backup")
+
+
+def test_a_machine_without_the_key_gets_it_from_the_hosts(project, tmp_path):
+    project.up()
+    (key,) = list_keys(project).values()
+    shutil.rmtree(tmp_path / "state")
+
+    project.location = LOCATION
+    project.up(code=USAGE)  # Without a terminal, nobody would keep the key of that location.
+    project.location, project.hosts = DEFAULT_LOCATION, {"h1": ["web", "db"]}
+    project.up()
+
+    assert local_backup_keys.read_local_keys("shop.project") == [key]
+    assert project.read_json("backup", "--test")["place"] == DEFAULT_LOCATION
+    assert {row["service"] for row in project.read_json("backup", "--list")} == {"shop", SERVER}
+
+
+def test_data_variables_and_secrets_return_together(project):
+    project.hosts = {"h1": ["web", "db"]}
+    project.up()
+    project.run("set", "word=glad")
+    project.run("set", "password", stdin="first")
+    project.write("1")
+    project.write("1", SERVER)
+    project.back_up()
+    backup_id = project.back_up()
+    project.write("2")
+    project.write("2", SERVER)
+    project.run("set", "word=sad", "MOOD=new")
+    project.run("set", "password", stdin="second")
+
+    project.run("restore", backup_id, code=CONFLICT)
+    project.refuse("restore", "ffffffff", "--yes", code=NOT_FOUND)
+    assert project.read_running("password") == "second"
+    result = project.read_json("restore", backup_id, "--yes")
+
+    assert (result["backup"], result["resumed"]) == (backup_id, False)
+    assert result["moments"].keys() == {"files", "redis"}
+    assert [list_data(project.host, name) for name in ("shop", SERVER)] == [{"1"}, {"1"}]
+    assert (project.read_running("word"), project.read_running("password")) == ("glad", "first")
+    assert "env" not in project.read_config()
+    assert project.list_history()[0][1] == "restore"
+    project.refuse("rollback", code=CONFLICT)
+    project.up()
+    assert is_healthy(project.host, "shop")
+
+
+def test_everything_returns_if_the_application_fails(project):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.write("2")
+    project.run("set", "word=glad")
+    project.release = BAD
+
+    project.run("restore", backup_id, "--yes", code=FAILED)
+
+    assert list_data(project.host, "shop") == {"1", "2"}
+    assert (project.read_running("release"), project.read_running("word")) == (GOOD, "glad")
+    project.release = NEWER
+    project.up()
+    assert project.read_running("word") == "glad"
+
+
+@pytest.mark.parametrize("application", [{}, {"disposable-data": True}])
+def test_an_application_without_files_gets_its_variables_back(project, application):
+    project.hosts, project.application = {"h1": ["web"], "h2": ["web"]}, application
+    project.up()
+    project.run("set", "word=glad")
+    project.fleet.wait(30)
+    moment = clock.format_timestamp(project.fleet.wall())
+    project.fleet.wait(5)
+    project.run("set", "word=sad")
+
+    project.run("restore", f"--at={moment}", code=CONFLICT)
+    project.run("restore", f"--at={moment}", "--yes")
+
+    assert project.read_running("word") == "glad"
+
+
+def test_the_release_before_a_deployment_returns_with_its_data(project):
+    project.up()
+    project.write("1")
+    project.back_up()
+    project.release = NEWER
+    project.up()
+    project.write("2")
+    project.refuse("restore", "--before-release=failed", "--yes", code=NOT_FOUND)
+
+    project.run("restore", "--before-release=2", "--yes")
+
+    assert (project.read_running("release"), list_data(project.host, "shop")) == (GOOD, {"1"})
+
+
+def test_a_restore_is_undone(project):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.write("2")
+    output = project.run("restore", backup_id, "--yes").stderr
+    (command,) = (
+        line.partition(": stead ")[2] for line in output.splitlines() if "to undo" in line
+    )
+
+    project.run("restore", command.split()[-1], "--yes")
+
+    assert list_data(project.host, "shop") == {"1", "2"}
+
+
+def test_a_stopped_project_is_restored_but_not_backed_up(project):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.write("2")
+    revision = project.host.send_command("project history", owner="shop")["revision"]
+    project.host.send_command("project stop", owner="shop", expected_revision=revision)
+    project.fleet.wait(30)
+
+    project.refuse("backup", code=CONFLICT)
+    project.run("restore", backup_id, "--yes")
+
+    assert list_data(project.host, "shop") == {"1"}
+    assert project.host.serves("shop")
+
+
+def test_emptied_data_stops_every_change_except_a_restore(project):
+    project.up()
+    project.run("set", "word=glad")
+    project.write("1")
+    backup_id = project.back_up()
+    (get_data_dir(project.host, "shop") / "1").unlink()
+    project.fleet.wait(60)
+
+    assert "[service." not in project.up(code=CONFLICT).stderr
+    project.refuse("set", "word=sad", code=CONFLICT)
+    project.refuse("rollback", code=CONFLICT)
+    project.run("restore", backup_id, "--yes")
+
+    assert list_data(project.host, "shop") == {"1"}
+
+
+@pytest.mark.parametrize("location", [LOCATION, DEFAULT_LOCATION])
+def test_the_data_of_a_lost_host_needs_backups_elsewhere(project, environ, location):
+    environ |= BACKUP_KEY
+    project.location, project.hosts = location, {"h1": ["web"], "h2": ["web", "db"]}
+    project.up()
+    project.write("1", SERVER, host=1)
+    project.back_up()
+    project.hosts = {"h1": ["web", "db"]}
+    project.refuse("restore", "--yes", code=CONFLICT)  # The data is still there.
+    project.fleet.lose_host(project.fleet.hosts[1])
+    project.fleet.wait(60)
+
+    if location == DEFAULT_LOCATION:
+        del project.fleet.data_worker.backups[f"{location}/shop.project", SERVER]
+        project.refuse("restore", "--yes", code=NOT_FOUND)
+    else:
+        project.refuse("restore", "--at=1m", "--yes", code=USAGE)
+        project.run("restore", "--yes")
+        assert list_data(project.host, SERVER) == {"1"}
