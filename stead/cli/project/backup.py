@@ -95,20 +95,9 @@ def backup(
     This is equivalent to running `stead svc run-once SERVICE-backup` on the host that stores the
     data.
     """
-    if copy is not None and not lists:
-        command = format_project_command("restore", environment)
-        raise UsageError("--from", "requires --list", next=f"add --list, or run {command}")
+    check_backup_options(environment, copy, lists=lists)
     if uses_fleet_engine():
-        if lists and copy_to is not None:
-            raise UsageError("--copy-to", "cannot be combined with --list", next="omit one of them")
-        checkout = project_directory.find_project(environment)
-        if copy is not None:
-            backing_up.list_copy(checkout.project, copy, as_json=as_json)
-        elif lists:
-            with suggest_copy(is_listing=True):
-                backing_up.list_backups(checkout, as_json=as_json)
-        else:
-            backing_up.back_up(checkout, copy_to, test=test, as_json=as_json)
+        run_on_fleet_engine(environment, copy_to, copy, lists=lists, test=test, as_json=as_json)
         return
     if copy is not None:
         project = project_directory.find_project(environment).project
@@ -160,6 +149,33 @@ def backup(
                 next=f"fix the problem, then run: {project.format_command('backup')}",
             ) from None
         report_and_copy_backup(hosts, previous_state, copy_to, as_json=as_json)
+
+
+def check_backup_options(environment: str, copy: Path | None, *, lists: bool) -> None:
+    if copy is not None and not lists:
+        command = format_project_command("restore", environment)
+        raise UsageError("--from", "requires --list", next=f"add --list, or run {command}")
+
+
+def run_on_fleet_engine(
+    environment: str,
+    copy_to: Path | None,
+    copy: Path | None,
+    *,
+    lists: bool,
+    test: bool,
+    as_json: bool,
+) -> None:
+    if lists and copy_to is not None:
+        raise UsageError("--copy-to", "cannot be combined with --list", next="omit one of them")
+    checkout = project_directory.find_project(environment)
+    if copy is not None:
+        backing_up.list_copy(checkout.project, copy, as_json=as_json)
+    elif lists:
+        with suggest_copy(is_listing=True):
+            backing_up.list_backups(checkout, as_json=as_json)
+    else:
+        backing_up.back_up(checkout, copy_to, test=test, as_json=as_json)
 
 
 @contextmanager

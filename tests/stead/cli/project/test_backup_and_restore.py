@@ -1,11 +1,13 @@
 """`stead backup` and `stead restore` save and return a project in a simulated ring."""
 
 import shutil
-from contextlib import ExitStack
+import sys
+from contextlib import ExitStack, redirect_stdout
 
 import pytest
 from msgspec.structs import replace
 
+from hart.ident import Ident
 from hart.toml import dumps
 from stead.apply.main_flow import apply_to_target
 from stead.apply.packages.build_machines import BuildMachines
@@ -69,7 +71,7 @@ class BackedUpShop:
             target = Target(ring=Ring.choose(None, "shop"), setup=HostSetup(), machines=machines)
             fleet, options = adjust(target, fleet, options, target.ring.fetch_state())
             if release := options.builds.pinned.get("shop"):  # The simulator builds nothing.
-                fleet = fleet.with_releases({"shop": type(self.server).parse(release)})
+                fleet = fleet.with_releases({"shop": Ident.parse(release)})
                 options = replace(options, builds=replace(options.builds, pinned={}))
             apply_to_target(target, fleet, replace(options, as_json=False))
         return Result(
@@ -100,10 +102,9 @@ class BackedUpShop:
 @pytest.fixture
 def project(shop, monkeypatch, tmp_path):
     project = BackedUpShop(shop)
-    deploy = deploying.redirect_stdout
 
     def deploy_quietly(*arguments, **options):
-        with deploy(deploying.sys.stderr):
+        with redirect_stdout(sys.stderr):
             return project.deploy(*arguments, **options)
 
     monkeypatch.setattr(backup, "uses_fleet_engine", lambda: True)
@@ -199,12 +200,13 @@ def test_everything_returns_if_the_application_fails(project):
 
 
 @pytest.mark.parametrize("application", [{}, {"disposable-data": True}])
-def test_an_application_without_files_gets_its_variables_back(project, application):
+def test_an_application_without_files_gets_its_variables_back(project, environ, application):
+    fleet_files.create_token(project.fleet, environ)
     project.hosts, project.application = {"h1": ["web"], "h2": ["web"]}, application
     project.up()
     project.run("set", "word=glad")
     project.fleet.wait(30)
-    moment = clock.format_timestamp(project.fleet.wall())
+    moment = clock.format_timestamp(project.host.send_command("fleet inspect")["now"])
     project.fleet.wait(5)
     project.run("set", "word=sad")
 
@@ -281,7 +283,8 @@ def test_the_data_of_a_lost_host_needs_backups_elsewhere(project, environ, locat
     project.location, project.hosts = location, {"h1": ["web"], "h2": ["web", "db"]}
     project.up()
     project.write("1", SERVER, host=1)
-    project.back_up()
+    project.fleet.hosts[1].send_command("data backup", service=SERVER)
+    project.fleet.wait(5)
     project.hosts = {"h1": ["web", "db"]}
     project.refuse("restore", "--yes", code=CONFLICT)  # The data is still there.
     project.fleet.lose_host(project.fleet.hosts[1])
