@@ -19,8 +19,9 @@ from stead.apply.outdated_checkout import Clone, UndoPolicy
 from stead.apply.project_backup_key import keep_key
 from stead.apply.ring import Ring
 from stead.cli.fleet import backup
+from stead.cli.fleet.backup_stores import read_source
 from stead.cli.fleet.restore import PartChooser
-from stead.cli.fleet.restore_sources import OtherProject, SourceOptions
+from stead.cli.fleet.restore_sources import OtherProject, SourceOptions, Wish, open_source
 from stead.cli.project.backing_up import list_backed_up
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
@@ -36,12 +37,13 @@ from stead.plan.restore_plan import RestorePart
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, UsageError, joined
+from supervisor.fleet.core.declaration import DeclaredData
 from supervisor.fleet.core.group_comparison import without_keys
 from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.data.messages import ReadBackupSettings, RestoreService
 from supervisor.fleet.project_messages import GetProjectHistory
 from supervisor.model.backups.moments import LATEST, describe_moment
-from supervisor.model.backups.tasks import BackupContents, BackupRow, SavedGroup
+from supervisor.model.backups.tasks import BackupContents, BackupRow, RestorePoint, SavedGroup
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
@@ -74,14 +76,18 @@ class DataReplacement:
         prepared = FleetWithBackups.start_from(fleet)
         if is_undo_id(wish.backup_id):
             return self._add_parts(prepared, options, self._find_replaced_data(services))
-        parts = [self._choose(request) for request in self._build_requests(services, moment)]
-        application = next(part for part in parts if part.request.service == self._project.service)
+        requests = self._build_requests(services, moment)
+        own_request = requests.pop(self._project.service)
+        parts = [self._choose(request) for request in requests.values()]
+        declared = self._state.fleet.declaration.data.get(self._project.service, DeclaredData())
+        if declared.is_disposable:
+            application = self._choose_for_variables(own_request)
+        else:
+            application = self._choose(own_request)
         contents = self._read_contents(application)
         has_files = backup.get_status(self._state, self._project.service).has_data
-        if fleet.services[self._project.service].data.is_disposable or not (
-            has_files or contents.has_data
-        ):
-            parts.remove(application)
+        if not declared.is_disposable and (has_files or contents.has_data):
+            parts.append(application)
         if self._origin is None:
             if not parts:  # Any part would make the deployment ask.
                 moment_text = describe_moment(application.point.at)
@@ -160,7 +166,7 @@ class DataReplacement:
 
     def _build_requests(
         self, services: Sequence[str], moment: float | None
-    ) -> list[RestoreService]:
+    ) -> dict[str, RestoreService]:
         owner, row = self._find_backup(services) if self._wish.backup_id else ("", None)
         requests = []
         for name in services:
@@ -174,7 +180,7 @@ class DataReplacement:
             requests.append(
                 replace(request, at=None if at == LATEST else at, is_latest=at == LATEST)
             )
-        return requests
+        return {request.service: request for request in requests}
 
     def _name_source(self, service: str) -> str:
         """Return the service whose backups a service gets."""
@@ -216,11 +222,15 @@ class DataReplacement:
         if backup.has_separate_data(self._state, name) and not request.backup_id:
             advice = f"pass the ID of one host's backup of {name} from stead backup --list"
             raise ConflictError(name, "has other files on each host", next=advice)
-        sources = SourceOptions(directory=self._wish.directory)
-        if self._origin is not None:
-            sources = replace(sources, project=self._origin, service=self._name_source(name))
+        sources = self._build_sources(name)
         self._choosers.append(PartChooser(self._ring, self._state, sources, self._cleanup))
         return self._choosers[-1].choose(request, None)
+
+    def _build_sources(self, service: str) -> SourceOptions:
+        sources = SourceOptions(directory=self._wish.directory)
+        if self._origin is None:
+            return sources
+        return replace(sources, project=self._origin, service=self._name_source(service))
 
     def _find_replaced_data(self, services: Sequence[str]) -> list[RestorePart]:
         """Return a part for each service whose data the restore with the wished ID has replaced."""
@@ -237,6 +247,28 @@ class DataReplacement:
         return parts
 
     # --- The variables
+
+    def _choose_for_variables(self, request: RestoreService) -> RestorePart:
+        """Choose a backup of an application with disposable files, which no host would stage."""
+        ring, state, name = self._ring, self._state, request.service
+        host = backup.choose_host(state, name)
+        wish = Wish(service=name, host=host, backup_id=request.backup_id, at=request.at)
+        source = self._cleanup.enter_context(
+            open_source(ring, state, wish, self._build_sources(name))
+        )
+        if source is None:
+            rows = backup.fetch_catalog(ring, state, name, host).backups
+        else:
+            rows = read_source(ring, host, source).catalog.backups
+        if source is None or not source.is_extract:  # An extract has only the chosen backup.
+            rows = [row for row in rows if request.backup_id in ("", row.id)]
+        if not (rows := [row for row in rows if row.at <= (request.at or LATEST)]):
+            raise NotFoundError(name, "has no backup of that time", next="stead backup --list")
+        row = max(rows, key=lambda row: row.at)
+        point = RestorePoint(backup_id=request.backup_id or row.id, at=row.at)
+        return RestorePart(
+            host=host, request=replace(request, source=source), subject=name, point=point
+        )
 
     def _read_contents(self, part: RestorePart) -> BackupContents:
         request = ReadBackupSettings(

@@ -200,9 +200,8 @@ def test_everything_returns_if_the_application_fails(project):
 
 
 @pytest.mark.parametrize("application", [{}, {"disposable-data": True}])
-def test_an_application_without_files_gets_its_variables_back(project, environ, application):
-    fleet_files.create_token(project.fleet, environ)
-    project.hosts, project.application = {"h1": ["web"], "h2": ["web"]}, application
+def test_an_application_without_files_gets_its_variables_back(project, application):
+    project.application = application
     project.up()
     project.run("set", "word=glad")
     project.fleet.wait(30)
@@ -268,6 +267,10 @@ def test_emptied_data_stops_every_change_except_a_restore(project):
     backup_id = project.back_up()
     (get_data_dir(project.host, "shop") / "1").unlink()
     project.fleet.wait(60)
+    print(
+        list(get_data_dir(project.host, "shop").iterdir()),
+        project.host.send_command("fleet get", owner="shop")["data"],
+    )  # DBG
 
     assert "[service." not in project.up(code=CONFLICT).stderr
     project.refuse("set", "word=sad", code=CONFLICT)
