@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.lab.deployments import FAST_ROLLOUT
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Exit, Laptop
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(900)]
 
@@ -81,3 +81,20 @@ def test_an_earlier_release_and_another_environment_get_the_data(ann: Laptop, la
     ann.stead("set", "--env=staging", "API_TOKEN", stdin="own-token\n")
     ann.stead("restore", "--env=staging", "--from-env=production", "--yes")
     assert read(ann, "--env=staging") == ["first", "own-token"]
+
+
+def test_an_application_without_files_gets_its_variables_back(ann: Laptop, lab: Lab) -> None:
+    hosts = lab.boot(2)
+    ann.env["STEAD_PROJECT_ENGINE"] = "fleet"
+    ann.create("greeter", FAST_ROLLOUT)
+    ann.stead("up", *format_host_options(hosts))
+    ann.stead("set", "MOOD=calm")
+    ann.stead("backup")
+    backup = ann.json("backup", "--list")[-1]
+    ann.stead("set", "MOOD=angry")
+
+    ann.stead("restore", backup["id"], code=Exit.CONFLICT)
+    ann.stead("restore", backup["id"], "--yes")
+
+    assert ann.run("run", "printenv", "MOOD").stdout == "calm\n"
+    assert ann.json("releases")[0]["command"] == "restore"

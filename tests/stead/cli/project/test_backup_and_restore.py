@@ -137,6 +137,17 @@ def test_each_owner_has_its_own_directory_and_key(project, environ):
     project.run("backup")
 
 
+def test_a_first_deployment_does_not_continue_the_backups_of_a_namesake(project, environ):
+    project.up()
+    (environ["STEAD_BACKUP_KEY"],) = list_keys(project).values()
+    saved = project.fleet.data_worker.backups
+    namesake = saved[f"{DEFAULT_LOCATION}/shop.project", "shop"]
+    saved[f"{DEFAULT_LOCATION}/shop.staging.project", "shop-staging"] = namesake
+    project.hosts = {"h1": ["web"]}
+
+    assert "stead restore" in project.up(owner="shop.staging", code=DENIED).stderr
+
+
 def test_a_machine_without_the_key_gets_it_from_the_hosts(project, tmp_path):
     project.up()
     (key,) = list_keys(project).values()
@@ -200,7 +211,7 @@ def test_everything_returns_if_the_application_fails(project):
 
 
 @pytest.mark.parametrize("application", [{}, {"disposable-data": True}])
-def test_an_application_without_files_gets_its_variables_back(project, application):
+def test_a_moment_has_its_variables(project, application):
     project.application = application
     project.up()
     project.run("set", "word=glad")
@@ -265,12 +276,9 @@ def test_emptied_data_stops_every_change_except_a_restore(project):
     project.run("set", "word=glad")
     project.write("1")
     backup_id = project.back_up()
-    (get_data_dir(project.host, "shop") / "1").unlink()
+    for path in list(get_data_dir(project.host, "shop").iterdir()):
+        path.unlink()
     project.fleet.wait(60)
-    print(
-        list(get_data_dir(project.host, "shop").iterdir()),
-        project.host.send_command("fleet get", owner="shop")["data"],
-    )  # DBG
 
     assert "[service." not in project.up(code=CONFLICT).stderr
     project.refuse("set", "word=sad", code=CONFLICT)
