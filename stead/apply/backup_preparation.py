@@ -31,14 +31,14 @@ from stead.plan import placement
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.inputs import Inputs
-from steadlib.cli.console import warn
+from steadlib.cli.console import say, warn
 from steadlib.errors import ConfigError, DeniedError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import get_key_group
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.data.messages import InspectBackups
-from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.keys import generate_key
 from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.versions import choose_next_version, name_version
@@ -212,6 +212,11 @@ class BackupPreparation:
         fleet = self._provide(fleet, key, fleet.declared_backups.services)
         if fleet.owner != FLEET_FILE and not self._is_dry_run:
             backup_keys.save_new_key(fleet.backup_name, key)
+            if format_location(fleet.backups.place) == DEFAULT_LOCATION:
+                say(
+                    f"each host keeps its backups in {DEFAULT_LOCATION}, where they are lost with "
+                    f"it; to store them elsewhere, set backup-to in {fleet.source}"
+                )
         return fleet
 
     def _list_unprovided(self, fleet: FleetWithBackups) -> list[str]:
