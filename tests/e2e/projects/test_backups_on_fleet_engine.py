@@ -77,6 +77,7 @@ def test_an_earlier_release_and_another_environment_get_the_data(ann: Laptop, la
     assert read(ann) == ["first", "first-token"]
     assert ann.json("releases")[0]["release"] == first_release
 
+    lab.point_dns("staging.test", host)
     ann.stead("up", "--env=staging", f"--host={host}", "--domain=staging.test")
     ann.stead("set", "--env=staging", "API_TOKEN", stdin="own-token\n")
     ann.stead("restore", "--env=staging", "--from-env=production", "--yes")

@@ -80,7 +80,7 @@ def start_with_data(fleet):
 def test_a_host_gets_only_the_keys_of_its_own_services(fleet, worker):
     text = start_with_data(fleet)
     web_host = fleet.hosts[0].internals
-    backups = web_host.parts[DataKeeper].read_declaration().backups
+    backups = web_host.parts[DataKeeper].read_declaration("web").backups
 
     used_keys = {saved[-1].task.location.key for saved in worker.backups.values()}
     assert len(used_keys) == 2
@@ -140,14 +140,14 @@ def test_a_backup_has_the_version_of_a_secret_that_is_in_use(fleet, worker, envi
 
 def test_the_access_to_the_backups_is_rotated_under_a_new_name(fleet, worker):
     text, host = start_with_data(fleet), fleet.hosts[1].internals
-    before = host.parts[DataKeeper].read_declaration().backups
+    before = host.parts[DataKeeper].read_declaration("web").backups
 
     assert (
         "rotate secret backup_access"
         in apply(fleet, text, "--yes", "--rotate=backup_access").stdout
     )
 
-    after = host.parts[DataKeeper].read_declaration().backups
+    after = host.parts[DataKeeper].read_declaration("web").backups
     assert after.access_name != before.access_name
     assert read_location(host, after, "db") == read_location(host, before, "db")
     apply(fleet, text, "--dry-run")

@@ -276,13 +276,11 @@ def test_a_host_without_an_unreachable_environments_directory_gets_no_key():
     assert {item.key for item in ring.sources} == {""}
 
 
-def test_a_copy_under_a_former_name_is_listed(tmp_path, monkeypatch):
-    monkeypatch.setattr(backup, "get_selector", lambda: None)
-    monkeypatch.setattr(backup, "read_fleet", lambda _: read_renamed_production())
+def test_a_copy_under_a_former_name_is_listed(tmp_path):
     for name in ("a", "b", "b.until-1"):
         (tmp_path / "production.fleet" / name / "snapshots").mkdir(parents=True)
 
-    assert list(backup.read_copied_catalogs(tmp_path, [])) == ["a", "b"]
+    assert list(backup.read_copied_catalogs(tmp_path, "production", [])) == ["a", "b"]
 
 
 def test_another_environments_copy_begins_when_its_service_took_the_name(tmp_path):
