@@ -98,19 +98,20 @@ class DataReplacement:
             raise NotFoundError(f"environment {self._origin.environment}", "has no data to restore")
         for chooser in self._choosers:
             chooser.back_up_replaced_files()
-        return self._add_parts(prepared, options, parts, application)
+        with_variables = application if self._origin is None else None
+        return self._add_parts(prepared, options, parts, with_variables)
 
     def _add_parts(
         self,
         fleet: FleetWithBackups,
         options: ApplyOptions,
         parts: Sequence[RestorePart],
-        application: RestorePart | None = None,
+        with_variables: RestorePart | None = None,
     ) -> PreparedRestore:
         if parts:
             plan = restore_plan.plan_restore(parts, self._state.fleet.declaration)
             options = replace(options, restore=plan)
-        points = {part.request.service: part.point for part in (application, *parts) if part}
+        points = {part.request.service: part.point for part in (with_variables, *parts) if part}
         ids = [point.backup_id for point in points.values()]
         return PreparedRestore(
             fleet=replace(fleet, restored_services=tuple(part.request.service for part in parts)),
