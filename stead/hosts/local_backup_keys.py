@@ -45,6 +45,7 @@ def build_unkept_key_error(name: str) -> UsageError:
         "need a key, and one that is generated in CI or without a terminal would be lost",
         next="create one with `openssl rand -hex 32`, store it in your password manager, and set "
         f"{KEY_VARIABLE} to it; or run this command in a terminal on your own machine",
+        lacks_backup_key=True,
     )
 
 

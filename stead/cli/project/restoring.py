@@ -6,10 +6,12 @@ are lost.
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 
 from msgspec.structs import replace
 
+from stead.apply.backup_keys import advise_key
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.releases import BuildOptions
 from stead.apply.target import Target
@@ -21,11 +23,12 @@ from stead.cli.project.hints import advise_for_project
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
+from stead.files.project_file import Project
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.restore_time import format_at
 from stead.plan.ring_state import RingState
 from stead.project.up import Result
-from steadlib.errors import ConflictError, SteadError, UsageError
+from steadlib.errors import ConflictError, DeniedError, SteadError, UsageError
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
@@ -52,9 +55,27 @@ def restore(checkout: ProjectDirectory, wish: RestoreWish, *, yes: bool) -> Resu
         options = deploying.build_options(BuildOptions(), yes=yes)
         # With --before-release, the checkout is either not deployed or meant to be older.
         force = wish.force or bool(wish.before_release and origin is None)
-        result = deploying.deploy(checkout, options, force=force, command="restore", adjust=prepare)
+        with _asking_for_existing_key(project):
+            result = deploying.deploy(
+                checkout, options, force=force, command="restore", adjust=prepare
+            )
     moments = {name_kind(project, name): format_at(at) for name, at in prepared[0].moments.items()}
     return replace(result, backup=prepared[0].backup_id, resumed=False, moments=moments)
+
+
+@contextmanager
+def _asking_for_existing_key(project: Project) -> Iterator[None]:
+    """Replace the advice to create a key, which would not open the backups."""
+    try:
+        yield
+    except UsageError as error:
+        if not error.data.get("lacks_backup_key"):
+            raise
+        subject, advice = (
+            f"the backup key of {project.service}",
+            advise_key(name_project_backups(project)),
+        )
+        raise DeniedError(subject, "is not on this machine", next=advice) from None
 
 
 def _check_wish(checkout: ProjectDirectory, wish: RestoreWish) -> None:
