@@ -25,6 +25,7 @@ def test_commands_that_expose_host_secrets_are_local_only() -> None:
         "backup",
         "restore",
         *(f"data {verb}" for verb in ("inspect", "extract", "repository", "export")),
+        *(f"data {verb}" for verb in ("adopt", "project key", "settings")),
         "group documents",
         "group versions",
         "ring snapshot save",
