@@ -1,4 +1,4 @@
-"""Describe a project's hosts for `stead host reboot`, which stead/cli/fleet/ declares."""
+"""Describe a project's hosts for `stead host reboot`, which stead/cli/host_reboot.py declares."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import click
 import pytest
 
-from stead.cli.fleet.reboot import select_jobs
+from stead.cli.host_reboot import select_jobs
 from stead.cli.main import command_tree
 from stead.files.project_file import Project
 from stead.hosts import running_jobs

@@ -14,8 +14,8 @@ from hart.ident import Ident
 from hart.toml import dumps
 from stead.cli.fleet.export import export_service, export_settings
 from stead.cli.fleet.from_project import adapt_document, choose_role, refuse_dropped_passwords
-from stead.cli.fleet.init import choose_settings
 from stead.cli.fleet_commands import CommandLine
+from stead.cli.fleet_init import choose_settings
 from stead.cli.fleet_selection import run_for_fleet
 from stead.cli.index import VERBS, load
 from stead.files.fleet_file import parse_fleet_file
