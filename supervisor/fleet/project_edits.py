@@ -72,10 +72,15 @@ async def get_history(
             target = choose_target(view, history, None)
     return ProjectHistory(
         revision=view.document.revision,
-        entries=project_history.select_shown(history),
+        entries=[omit_config_hash(entry) for entry in project_history.select_shown(history)],
         is_changing=project_states.is_changing(view),
-        revertible_to=target,
+        revertible_to=target and omit_config_hash(target),
     )
+
+
+def omit_config_hash(entry: Entry) -> Entry:
+    """Omit the hash of the variables, against which the role `view` could test guesses."""
+    return replace(entry, config=entry.config._replace(hash=""))
 
 
 @handler()

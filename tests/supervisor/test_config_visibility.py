@@ -252,8 +252,14 @@ def read_commands(ring: Ring, role: OperatorRole, minimum_role: OperatorRole) ->
     assert unread == set(), "these commands always failed; add their fields to `build_fields`"
 
 
-# These commands need a depot, a certificate authority or a running restore.
-NOTHING_TO_READ = {"deploy rehearse", "certificate root", "deploy restore status"}
+# These commands need a depot, a certificate authority, a running restore or a project.
+# tests/stead/cli/project/test_variables_and_history.py reads a project's history.
+NOTHING_TO_READ = {
+    "deploy rehearse",
+    "certificate root",
+    "deploy restore status",
+    "project history",
+}
 
 
 def build_fields(host: str, name: str) -> dict[str, Any]:

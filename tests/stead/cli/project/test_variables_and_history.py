@@ -133,6 +133,23 @@ def test_a_secret_is_versioned_follows_the_hosts_and_returns(shop):
     assert "-value" not in shop.run("releases").stdout + repr(list_documents(shop.host))
 
 
+def test_the_history_tells_a_viewer_nothing_about_the_values(shop):
+    shop.up()
+    shop.run("set", "word=planted")
+    shop.run("set", "password", stdin="planted-password")
+
+    history = shop.host.send_command("project history", owner="shop")
+
+    assert [list(entry.get("variables", ())) for entry in history["entries"]] == [
+        ["password"],
+        ["word"],
+        [],
+    ]
+    assert "planted" not in repr(history)
+    assert {entry["config"][1] for entry in history["entries"][:2]} == {""}
+    assert history["revertible_to"]["config"][1] == ""
+
+
 def test_old_values_are_deleted_and_their_states_are_refused(shop):
     shop.up()
     shop.run("set", "GONE", stdin="gone")
