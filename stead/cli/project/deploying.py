@@ -7,6 +7,7 @@ The second one has the servers that the plan binds, and the choices that the rin
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import redirect_stdout, suppress
 from typing import cast
 
@@ -43,6 +44,11 @@ from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.messages import FleetState, GetFleet
 
+# What a command does once the hosts are set up. It returns the file and the options to apply.
+type Adjustment = Callable[
+    [Target, FleetFile, ApplyOptions, RingState], tuple[FleetFile, ApplyOptions]
+]
+
 
 def build_options(builds: BuildOptions, *, yes: bool) -> ApplyOptions:
     """Return the options of a project's deployment, which also repeats one that has failed."""
@@ -67,6 +73,7 @@ def deploy(
     force: bool,
     command: str = "up",
     hosts: HostOptions = NO_HOST_OPTIONS,
+    adjust: Adjustment | None = None,
 ) -> Result:
     """Set up the hosts, build and apply. Only the caller writes to standard output."""
     project, path = checkout.project, str(checkout.path / PROJECT_FILE)
@@ -87,7 +94,7 @@ def deploy(
         state = target.ring.fetch_state()
         _refuse_unconverted(checkout, state)
         change.review(state)
-        if not state.fleet.revision:
+        if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
             options = replace(options, clone=find_clone(path, undo_policy))
         clone = options.clone
@@ -104,6 +111,9 @@ def deploy(
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
+        if adjust is not None:
+            fleet, options = adjust(target, fleet, options, state)
+            state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet
         try:
             _apply_with_required_values(checkout, target, fleet, options, state)
