@@ -2,7 +2,7 @@
 
 Values are kept only in memory. A single read serves all keys of a secret and all services that use
 it. If a read fails, the secret keeps its last value and the error is logged once. A secret that is
-no longer used is dropped after one refresh interval.
+no longer used is dropped after one refresh interval, and only its text is kept, to redact the logs.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ RING_ARRIVAL_S: Final = 10.0
 # The limit on concurrent reads, so that a host with many services does not exhaust the account's
 # API rate limit.
 MAX_CONCURRENT_READS: Final = 8
+# The number of texts of former secrets that can still be redacted from the logs.
+MAX_FORMER_TEXTS: Final = 2000
 SecretLocation = tuple[str, str]  # A (source, name) pair.
 
 
@@ -97,6 +99,9 @@ class Secrets(HostPart):
         self._credentials_by_service: dict[str, Collection[str]] = {}
         self.values = SecretValues()
         self.texts_to_redact: frozenset[str] = frozenset()
+        # When each former text has left `texts_to_redact`, as a Unix time, oldest first.
+        self.former_texts: dict[str, float] = {}
+        self.forgotten_until = 0.0  # Earlier output may contain a text that is in neither.
 
     def set_references(self, service: str, references: Collection[SecretReference]) -> None:
         """Set the secrets that a service uses. Pass none when it is unloaded."""
@@ -312,9 +317,17 @@ class Secrets(HostPart):
         unreadable = frozenset(reference for reference, entry in entries.items() if entry.failures)
         self.values = SecretValues(values, errors, in_transit, stamps, unreadable)
         credentials = [text for texts in self._credentials_by_service.values() for text in texts]
-        self.texts_to_redact = frozenset(
-            list_quoted_forms([*values.values(), *previous_values, *credentials])
+        self._set_texts_to_redact(
+            frozenset(list_quoted_forms([*values.values(), *previous_values, *credentials]))
         )
+
+    def _set_texts_to_redact(self, texts: frozenset[str]) -> None:
+        for text in sorted(self.texts_to_redact - texts):
+            self.former_texts.pop(text, None)
+            self.former_texts[text] = clock.wall()
+        while len(self.former_texts) > MAX_FORMER_TEXTS:
+            self.forgotten_until = self.former_texts.pop(next(iter(self.former_texts)))
+        self.texts_to_redact = texts
 
     def _iter_references(self) -> Iterator[tuple[SecretReference, CachedSecret]]:
         return (

@@ -18,6 +18,7 @@ import json
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import quote, quote_plus
 
@@ -139,11 +140,16 @@ def list_quoted_forms(values: Iterable[SecretValue]) -> set[str]:
     return {form(part) for part in parts for form in QUOTING_FORMS}
 
 
+@lru_cache(maxsize=8)  # A log is redacted line by line.
+def _compile_alternatives(texts: tuple[str, ...]) -> re.Pattern[str]:
+    return re.compile("|".join(map(re.escape, texts)))
+
+
 def redact_secrets(value: Any, secrets: Sequence[str]) -> Any:
     """Redact `secrets` throughout a value. They must be sorted longest first."""
     if not secrets:
         return value
-    pattern = re.compile("|".join(map(re.escape, secrets)))
+    pattern = _compile_alternatives(tuple(secrets))
 
     def walk(part: Any) -> Any:
         if isinstance(part, str):

@@ -51,11 +51,12 @@ def make_redactor(
     service: ConfiguredService,
     redactor: Redactor,
     previous_configs: Iterable[Mapping[str, object]] = (),
+    former_secrets: Iterable[str] = (),
 ) -> Callable[[str], str]:
     """Return a function that redacts a service's values so any reader may see a text.
 
     `redactor` redacts the values that the schema does not declare. `previous_configs` holds earlier
-    configurations, whose values may also appear.
+    configurations, whose values may also appear, as may the texts of `former_secrets`.
     """
     configurations: list[ConfiguredService] = [
         CandidateConfiguration(service.prepared, cfg, ())
@@ -63,11 +64,8 @@ def make_redactor(
         if service.prepared is not None
     ]
     configurations.append(service)
-    secrets = sorted(
-        {text for configuration in configurations for text in list_secret_texts(configuration)},
-        key=len,
-        reverse=True,
-    )
+    texts = {text for configuration in configurations for text in list_secret_texts(configuration)}
+    secrets = sorted(texts.union(former_secrets), key=len, reverse=True)
     undeclared_values = {
         text: key
         for configuration in configurations

@@ -107,18 +107,20 @@ class SecretsInUse:
         return self.make_redactor()(text)
 
     def make_redactor(
-        self, previous_configs: Iterable[Mapping[str, object]] = ()
+        self,
+        previous_configs: Iterable[Mapping[str, object]] = (),
+        former_secrets: Iterable[str] = (),
     ) -> Callable[[str], str]:
         """Return a reusable function that redacts text as `redact` does.
 
-        `previous_configs` lists earlier configurations that the service may have had when it wrote
-        the text.
+        The arguments are the earlier configurations and secrets that the service may have had when
+        it wrote the text.
         """
         if self.has_unread_secrets or self._service.run.cfg is None:
             # Redact everything, because it is not yet known which parts are secret.
             return lambda _: REDACTED
         return make_redactor(
-            self._service.run, self._service.host.journal.redactor, previous_configs
+            self._service.run, self._service.host.journal.redactor, previous_configs, former_secrets
         )
 
     def get_redactable_since(self, previous_configs: Iterable[Mapping[str, object]]) -> float:
@@ -141,7 +143,9 @@ class SecretsInUse:
         all_references = current_references.union(
             *(references(config).values() for config in previous_configs)
         )
-        return 0.0 if all(map(had_one_value, all_references)) else self._created_at
+        if all(map(had_one_value, all_references)):
+            return 0.0
+        return max(self._created_at, self._service.host.secrets.forgotten_until)
 
     def redact_error(self, text: str) -> str:
         """Redact the text of an unexpected error so that any user may read it."""

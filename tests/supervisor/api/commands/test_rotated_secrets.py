@@ -6,10 +6,13 @@ lines entirely.
 
 from __future__ import annotations
 
+import pytest
+
 from hart.root import Root
 from supervisor.api.commands.services.reading import WITHHELD_NOTICE, make_line_redactor
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
+from supervisor.model.secrets import reader
 from supervisor.service.logs.line import parse_log_lines
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_supervisor import simulated
@@ -57,3 +60,32 @@ def test_old_log_lines_are_withheld_after_a_secret_is_rotated(tmp_path):
             WITHHELD_NOTICE,
             "with ***",
         )
+
+
+@pytest.mark.parametrize("change", ["rotate twice", "remove", "overflow"])
+def test_a_secret_that_is_no_longer_used_stays_hidden(tmp_path, monkeypatch, change):
+    root = Root(tmp_path)
+    install_package(root, "t/web/1.0/20260101000000")
+    if change == "overflow":
+        monkeypatch.setattr(reader, "MAX_FORMER_TEXTS", 0)
+
+    def apply(*arguments, stdin):
+        assert host.stead("config", "apply", *arguments, stdin=stdin).returncode == 0
+        host.wait(120)
+
+    with simulated(root, in_ring=True) as host:
+        host.load("t/web")
+        apply("--secret", "web.default", "word", stdin="first-secret")
+        raw = format_timestamp(clock.wall()) + b"with first-secret\n"
+        line = next(parse_log_lines([raw], "run"))
+        host.wait(1)
+
+        if change == "remove":
+            apply("web.default", "-", stdin='word = "plain"\n')
+        else:
+            apply("--secret", "web.default", "word", stdin="second-secret")
+            apply("--secret", "web.default", "word", stdin="third-secret")
+
+        shown = make_line_redactor(host.internals.services["web"])(line).decode()
+        expected = WITHHELD_NOTICE if change == "overflow" else "with ***"
+        assert shown.partition(" ")[2].strip() == expected
