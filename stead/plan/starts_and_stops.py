@@ -27,7 +27,9 @@ from supervisor.fleet.core.declaration import (
     DeclaredSite,
     is_same_package,
 )
+from supervisor.fleet.core.proxy_sharing import list_proxy_hosts
 from supervisor.model.host_file.host_plan import diff_fields
+from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import ServiceSpec
 
 STOP_REASON: Final = "it will be unloaded unless it was changed by hand; its data and logs are kept"
@@ -81,7 +83,10 @@ def plan_services(
         loaded = (after - before).intersection(state.get_group(spec.service_group).members)
         if returning := {host for host in loaded if name in state.members[host].services}:
             yield PlanLine("keep", name, "it is in the file again", state.name_members(returning))
-        if (adopted := loaded - returning) and not is_taken_over:
+        adopted = loaded - returning
+        if name == WEB_SERVER:  # The proxy of a project keeps running, which needs no line.
+            adopted -= list_proxy_hosts(state.fleet.other_declarations)
+        if adopted and not is_taken_over:
             reason = "was loaded by hand; it is left alone if its settings differ"
             yield PlanLine("adopt", name, reason, state.name_members(adopted))
         if starting := after - before - loaded:

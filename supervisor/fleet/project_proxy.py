@@ -24,7 +24,7 @@ from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.memory_file import Memories
 from supervisor.fleet.package_installation import Installation
 from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE, WEB_SERVER
-from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.spec.spec import ReconcileAction, ServiceSpec, reconcile
 from supervisor.service.manager import reconcile_all
 
 
@@ -45,7 +45,20 @@ def pass_proxy_on(view: FleetView, memories: Memories, *, is_assigned: bool) -> 
     if is_managed and not is_assigned and WEB_SERVER not in view.list_retained():
         memory.save_service(WEB_SERVER, None)
     elif is_assigned and not is_managed and (spec := host.specs.get(WEB_SERVER)) is not None:
+        spec = _adopt_live_settings(view, spec)
         memory.save_service(WEB_SERVER, Managed(spec.render(), view.content.id))
+
+
+def _adopt_live_settings(view: FleetView, running: ServiceSpec) -> ServiceSpec:
+    """Give the proxy the fleet file's spec, unless that restarts it, which needs a rollout."""
+    if (good := view.states.find_good_service(WEB_SERVER)) is None:
+        return running
+    declared = parse_spec(good.spec)
+    if reconcile(running, declared).action is not ReconcileAction.ADOPT_SPEC:
+        return running
+    view.host.specs.write(declared)
+    reconcile_all(view.host)
+    return declared
 
 
 class ProjectProxy:

@@ -220,6 +220,18 @@ def test_a_restriction_precedes_the_site_and_outlasts_a_failed_change_that_remov
 PROXY_SERVICE = f'\n[service.{WEB_SERVER}]\nident = "stead/{WEB_SERVER}"\nroles = ["web"]'
 
 
+def test_the_fleet_file_takes_over_the_proxy_with_settings_that_need_no_restart(fleet):
+    apply(fleet, "shop", build_file("shop", hosts="h1"))
+    (proxy,) = list_processes(fleet, WEB_SERVER)
+
+    tables = f"{PROXY_SERVICE}\nshutdown_timeout = 41"
+    apply(fleet, FLEET_FILE, build_file("api", hosts="h1 h2", tables=tables))
+
+    assert proxy.ended_at is None
+    assert fleet.hosts[0].internals.specs.get(WEB_SERVER).shutdown_timeout_s == 41
+    assert is_healthy(fleet.hosts[0], FLEET_FILE)
+
+
 def test_a_project_closes_a_site_during_a_change_of_the_proxy_and_its_rollback(fleet):
     apply(fleet, FLEET_FILE, build_file("api"))
     apply(fleet, "shop", build_file("shop"))
