@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from supervisor.api.host import Host
-from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
 from supervisor.fleet.core.owner_lookup import list_owners
 from supervisor.fleet.core.owners import describe_owner
@@ -45,17 +44,16 @@ class OwnerParts[Part: HostPart](HostPart):
         return {name: body for part in self for name, body in part.facts().items()}
 
     async def run(self) -> None:
-        changes, running = ChangeWatch(self._host.ring.documents_changed), set[str]()
+        running = set[str]()
         async with asyncio.TaskGroup() as tasks:
             while not self._host.shutdown_reason:
-                changes.consume_if_due()
                 self._add_new_owners()
                 for owner in sorted(self._parts.keys() - running):
                     running.add(owner)
                     tasks.create_task(
                         self._keep_running(owner), name=f"{self.name} {owner}".strip()
                     )
-                await changes.wait_until_due()
+                await self._host.ring.documents_changed.wait()
 
     async def _keep_running(self, owner: str) -> None:
         """Run an instance, and again after an unexpected error, which must not stop the others."""

@@ -111,7 +111,7 @@ def holds(monkeypatch):
     """Replace the builder by one that returns NEW, and collect what each build must hold."""
     requested = []
 
-    def create_builder(_agent, source):
+    def create_builder(_agent, source, _choice):
         requested.append(source.held_packages)
         return MagicMock(build_included_plan=lambda *_, **__: NEW.release)
 

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stead.files.completed_fleet import FleetWithBackups
 from stead.plan.declaration import declare_as_written
 from stead.plan.group_changes import plan_groups
 from stead.plan.host_setup import HostSetup
@@ -42,6 +43,7 @@ def plan(
     edit = GroupEdit(standing=facts.standing, is_edited=is_edited, differs=differs)
     verdict = GroupVerdict(config=config, release=release, edit=edit if is_compared else None)
     declaration = declare_as_written(fleet, state, HostSetup())
+    fleet = FleetWithBackups.start_from(fleet)
     return plan_groups(fleet, declaration, state, {GROUP: verdict}, retry=retry)
 
 

@@ -11,6 +11,7 @@ from stead.apply.packages.source_hash import Sources
 from stead.plan.build_records import DeployerKey, Records
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Build, Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 
 LOCK = "package-lock.json"
 FIRST, SECOND = "shop/api/1/20260101000000", "shop/api/1/20260101000001"
@@ -36,7 +37,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
     monkeypatch.setattr(hook_quoting_check, "find_altered_values", lambda *_: [])
     readings = [Sources(files=files, settings={}, is_built_in_place=True) for files in states]
     monkeypatch.setattr(source_hash, "read_sources", MagicMock(side_effect=readings))
-    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=(), owner=FLEET_FILE)
     state = MagicMock()
     state.fleet.declaration = Declaration()
     finder = ReleaseFinder(
@@ -57,7 +58,7 @@ def test_the_record_of_a_shell_plan(monkeypatch, states, second_release, recorde
 def test_a_promotion_never_takes_another_build_from_the_same_second(monkeypatch, is_same_build):
     wanted = Sources(files={}, settings={})
     monkeypatch.setattr(source_hash, "read_sources", lambda *_: wanted)
-    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=(), owner=FLEET_FILE)
     staged = Build(sources=wanted.key, release=FIRST, keys=())
     own = staged if is_same_build else Build(sources="other", release=FIRST, keys=())
     state, ring = MagicMock(), MagicMock()
@@ -89,7 +90,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
     monkeypatch.setattr(building, "BuildJob", lambda *_: job)
     monkeypatch.setattr(source_hash, "read_sources", lambda *_: Sources(files={}, settings={}))
     fleet, state, site = (
-        MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=()),
+        MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=(), owner=FLEET_FILE),
         MagicMock(),
         MagicMock(),
     )
@@ -112,7 +113,7 @@ def test_a_key_with_the_name_of_another_deployers_key_is_refused(monkeypatch):
 def test_a_new_depot_gets_the_release_that_runs_after_a_failed_change(monkeypatch):
     unchanged = Sources(files={}, settings={})
     monkeypatch.setattr(source_hash, "read_sources", lambda *_: unchanged)
-    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(text="./api")}, origin_keys=(), owner=FLEET_FILE)
     fleet.services = {"api": MagicMock()}
     state, ring = MagicMock(), MagicMock()
     failed = Build(sources=unchanged.key, release=SECOND, keys=())
@@ -138,7 +139,7 @@ def plan_with_ignored_files(monkeypatch, built_with, present, *, is_known=True, 
     )
     monkeypatch.setattr(source_hash, "read_sources", lambda *_: now)
     monkeypatch.setattr(hook_quoting_check, "find_altered_values", lambda *_: [])
-    fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=())
+    fleet = MagicMock(plans={"api": MagicMock(is_shipped=False)}, origin_keys=(), owner=FLEET_FILE)
     state, ring = MagicMock(), MagicMock()
     build = Build(
         sources=built.key,
