@@ -298,6 +298,12 @@ class GroupConfigs:
         """Return the document that each stored version number stands for, newest first."""
         return _drop_displaced(self.list_stored(group))
 
+    def has_all_versions(self, group: ServiceGroup) -> bool:
+        """Return whether the history has every configuration that the group has ever had."""
+        history = self._records.history(make_config_key(group))
+        starts_with_first = min((record.version.major for record in history), default=1) == 1
+        return starts_with_first and len(history) < RING_CONFIG_KEPT
+
     def find(self, group: ServiceGroup, wanted: ConfigId) -> ConfigDocument | None:
         return find_document(self.list_all(group), wanted)
 

@@ -8,10 +8,11 @@ also keeps its last value.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from hart.config.redacted import REDACTED
 from hart.config.secret_reference import RING, SecretReference, SecretValue, references
@@ -24,6 +25,9 @@ from supervisor.model.template_rendering.secrets import make_redactor
 if TYPE_CHECKING:
     from supervisor.service.instance import Service
 
+# The number of a service's former configurations whose values can still be redacted from its logs.
+MAX_FORMER_CONFIGS: Final = 50
+
 
 class SecretsInUse:
     """The secret values with which one service's files were rendered."""
@@ -34,6 +38,22 @@ class SecretsInUse:
         # When each value in use was stored, by GROUP/KEY. Only secrets in the ring have a stamp.
         self.stamps: Mapping[str, float] = {}
         self._created_at = clock.wall()
+        self._config_in_use: Mapping[str, object] | None = None
+        # Each has the Unix time at which it was replaced. The oldest comes first.
+        self._former_configs: deque[tuple[Mapping[str, object], float]] = deque()
+        self._forgotten_until = 0.0  # Earlier output may contain values of other configurations.
+
+    @property
+    def former_configs(self) -> list[Mapping[str, object]]:
+        """The configurations that the service has had, which the ring may no longer store."""
+        return [config for config, _ in self._former_configs]
+
+    def _remember(self, config: Mapping[str, object]) -> None:
+        if self._config_in_use is not None and self._config_in_use != config:
+            self._former_configs.append((self._config_in_use, clock.wall()))
+        if len(self._former_configs) > MAX_FORMER_CONFIGS:
+            _, self._forgotten_until = self._former_configs.popleft()
+        self._config_in_use = config
 
     def get_values(self, *, starting: bool) -> SecretValues:
         """Return the secret values to render with."""
@@ -44,6 +64,7 @@ class SecretsInUse:
 
     def record_used(self, config: Mapping[str, object], available: SecretValues) -> None:
         """Record the secrets used by files that were rendered from `config`."""
+        self._remember(config)
         used_references = set(references(config).values())
         self._values_in_use = {
             reference: available.values[reference]
@@ -83,6 +104,7 @@ class SecretsInUse:
 
     def prefetch(self, config: Mapping[str, object]) -> None:
         """Request the secrets of an adopted process, whose files will soon be rerendered."""
+        self._remember(config)
         self._service.host.secrets.set_references(
             self._service.name, set(references(config).values())
         )
@@ -126,9 +148,11 @@ class SecretsInUse:
     def get_redactable_since(self, previous_configs: Iterable[Mapping[str, object]]) -> float:
         """Return the Unix time since which the output can contain only known secrets.
 
-        Older output may contain previous values of a secret, which are not stored.
+        Older output may contain previous values of a secret, which are not stored, or the secrets
+        of a configuration that has left the group's history.
         """
-        records = self._service.host.records
+        host = self._service.host
+        records = host.records
         current_references = set(references(self._service.run.cfg or {}).values())
 
         def had_one_value(reference: SecretReference) -> bool:
@@ -143,9 +167,10 @@ class SecretsInUse:
         all_references = current_references.union(
             *(references(config).values() for config in previous_configs)
         )
-        if all(map(had_one_value, all_references)):
-            return 0.0
-        return max(self._created_at, self._service.host.secrets.forgotten_until)
+        has_all_configs = host.group_configs.has_all_versions(self._service.spec.service_group)
+        if has_all_configs and all(map(had_one_value, all_references)):
+            return self._forgotten_until
+        return max(self._created_at, self._forgotten_until, host.secrets.forgotten_until)
 
     def redact_error(self, text: str) -> str:
         """Redact the text of an unexpected error so that any user may read it."""

@@ -128,7 +128,7 @@ async def _stream_lines(reader: LogReader, service: Service | None) -> AsyncGene
 
 def make_line_redactor(service: Service) -> Callable[[LogLine], bytes]:
     """Return a function that redacts the service's secrets from a log line."""
-    past_configs = list_stored_configs(service)
+    past_configs = [*list_stored_configs(service), *service.secrets.former_configs]
     redact = service.secrets.make_redactor(past_configs, service.host.secrets.former_texts)
     since = service.secrets.get_redactable_since(past_configs)
     # Earlier lines are withheld, because they may contain a secret that is no longer known.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import pytest
 
 from hart.root import Root
+from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.api.commands.services.reading import WITHHELD_NOTICE, make_line_redactor
 from supervisor.base import clock
 from supervisor.holder.log_writer import format_timestamp
@@ -89,3 +90,39 @@ def test_a_secret_that_is_no_longer_used_stays_hidden(tmp_path, monkeypatch, cha
         shown = make_line_redactor(host.internals.services["web"])(line).decode()
         expected = WITHHELD_NOTICE if change == "overflow" else "with ***"
         assert shown.partition(" ")[2].strip() == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_a_secret_stays_hidden_after_its_configuration_has_left_the_history(
+    tmp_path, is_sealed, restarts
+):
+    root = Root(tmp_path)
+    install_package(root, "t/web/1.0/20260101000000")
+
+    def apply(*arguments, stdin):
+        assert host.stead("config", "apply", *arguments, stdin=stdin).returncode == 0
+        host.wait(5)
+
+    def show(text):
+        line = next(parse_log_lines([format_timestamp(clock.wall()) + text], "run"))
+        return lambda: make_line_redactor(host.internals.services["web"])(line).decode()
+
+    with simulated(root, in_ring=True) as host:
+        host.load("t/web")
+        if is_sealed:
+            apply("--secret", "web.default", "word", stdin="first-secret")
+        else:  # Only administrators may see a value that no schema declares.
+            apply("web.default", "-", stdin='word = "first-secret"\n')
+        show_old_line = show(b"with first-secret\n")
+        assert "first-secret" not in show_old_line()
+
+        for number in range(RING_CONFIG_KEPT):
+            apply("web.default", "-", stdin=f'word = "plain-{number}"\n')
+        if restarts:
+            host.kill_supervisor()
+            host.wait(5)
+
+        assert "first-secret" not in show_old_line()
+        assert "is listening" in show(b"is listening\n")()
