@@ -537,7 +537,10 @@ def confirm_and_save_changes(context: RunContext) -> None:
     hosts, request = context.hosts, context.request
     project = hosts.project
     plan = removal.plan_removal(
-        hosts, may_abandon_data=request.may_abandon_data, labels_to_purge=request.hosts_to_purge
+        hosts,
+        may_abandon_data=request.may_abandon_data,
+        labels_to_purge=request.hosts_to_purge,
+        forgotten_labels=request.hosts_to_forget,
     )
     if not request.force:
         named_labels = (*request.unlisted_hosts, *request.hosts_to_add)

@@ -36,6 +36,7 @@ from stead.hosts.login import Login
 from stead.hosts.options import yes_option
 from stead.plan.host_backups import describe_lost_backups, list_lost_backups
 from stead.plan.placement import place_services
+from stead.plan.secrets.lost_readers import choose_rotations
 from stead.targets.ssh import expulsion, teardown
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
@@ -100,7 +101,12 @@ def remove_host(
         plan += [f"remove {entry} from the fleet {fleet.name} and from {file}" for entry in entries]
         plan += teardown.describe(connections, surveys, purge=purge)
         connections.choose_contact(fleet.ssh_hosts)
-        lost = list_lost_backups(connections.read_state(connections.contact), member_ids)
+        ring_state = connections.read_state(connections.contact)
+        lost = list_lost_backups(ring_state, member_ids)
+        unreachable = [entry for entry in entries if entry in connections.failures]
+        lost_ids = identify_members(connections, unreachable, state)
+        rotations = choose_rotations(ring_state, lost_ids, fleet.services)
+        plan += [f"rotate the secret {name}, which an unreachable host knows" for name in rotations]
         plan += filter(None, (describe_lost_backups(item, is_purge=purge) for item in lost))
         confirm_plan(plan, yes=yes)
         if removal.expelled_ids:
@@ -108,14 +114,17 @@ def remove_host(
         # The services move away first. Then the file is saved, and the hosts stop and leave the
         # ring.
         teardown.end_jobs(jobs)
-        apply_without_hosts(fleet, text, state, yes=yes)
+        apply_without_hosts(fleet, text, state, rotations, yes=yes)
         path = present.path.resolve()
         write_atomic(path, text.encode(), mode=path.stat().st_mode & 0o777)
         if purge and surveys:
             replace_backups(Ring(SshClient(connections)), member_ids, entries)
         removal.finish(connections, choose_key_copy(fleet), purge=purge)
-        failures = [connections.failures[key] for key in entries if key in connections.failures]
-        if purge and failures:
+        # The user has confirmed that an unreachable host keeps its files, unless this is a purge.
+        required = [entry for entry in entries if purge or entry not in unreachable]
+        if failures := [
+            connections.failures[key] for key in required if key in connections.failures
+        ]:
             raise joined(failures)
     outcome = f"removed {', '.join(entries)} from the fleet {fleet.name}"
     if present.hosts.keys() & entries:
@@ -188,7 +197,9 @@ def replace_backups(ring: Ring, leaving_ids: Collection[str], entries: Sequence[
             ) from error
 
 
-def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: bool) -> None:
+def apply_without_hosts(
+    fleet: FleetFile, text: str, state: FleetState, rotations: tuple[str, ...], *, yes: bool
+) -> None:
     """Apply the edited text with the running releases, whatever the working tree's sources are."""
     clone = find_clone(str(fleet.path))
     if clone is not None and hash_text(text) != clone.checkout.file_hash:
@@ -202,6 +213,7 @@ def apply_without_hosts(fleet: FleetFile, text: str, state: FleetState, *, yes: 
         can_prompt=has_terminal(),
         as_json=False,
         wait_s=FLEET_WAIT_S,
+        rotated_secrets=rotations,
         clone=clone,
         expels_hosts=False,
         holds_fleet_mutex=True,

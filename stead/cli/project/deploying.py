@@ -111,6 +111,7 @@ def deploy(
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
+        options = replace(options, rotated_secrets=change.choose_rotations(state, fleet))
         if adjust is not None:
             fleet, options = adjust(target, fleet, options, state)
             state = target.ring.fetch_state()

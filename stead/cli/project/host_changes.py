@@ -21,6 +21,7 @@ from stead.cli.project.data_checks import refuse_split_data
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
 from stead.cli.project.webhook import share_webhook
+from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
 from stead.hosts import running_jobs
@@ -29,6 +30,7 @@ from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
+from stead.plan.secrets import lost_readers
 from stead.project_location import PROJECT_FILE
 from stead.targets.ssh import teardown
 from stead.targets.ssh.apply import open_target
@@ -105,12 +107,19 @@ class HostChange:
             entries += self._connections.usable
         teardown.end_jobs(self._select_jobs(entries, plan.state))
 
+    def choose_rotations(self, state: RingState, fleet: FleetFile) -> tuple[str, ...]:
+        """Return the generated secrets that the deployment replaces, because a host is lost."""
+        lost_ids = self.departure.lost if self.departure else ()
+        return lost_readers.choose_rotations(state, lost_ids, fleet.services)
+
     def finish(self, earlier: RingState) -> None:
         """Complete the change after the deployment, which has begun with the `earlier` state."""
-        share_webhook(self._connections, earlier)
-        if self.departure is not None:
-            self._connections.release_hosts()  # Hosts are locked together, in their order.
-            self.departure.finish(self._connections)
+        try:
+            share_webhook(self._connections, earlier)
+        finally:
+            if self.departure is not None:
+                self._connections.release_hosts()  # Hosts are locked together, in their order.
+                self.departure.finish(self._connections)
 
     def _refuse_outdated_file(self, departure: Departure) -> None:
         """Refuse to remove a host that the user has not asked for, and may not know of."""
@@ -119,7 +128,7 @@ class HostChange:
             intended.update(self._checkout.previous_hosts)
             intended.update(map(Login.parse, list_known_hosts(self._connections.fleet)))
         labels = {login.label for login in intended}
-        others = [entry for entry in departure.member_ids if Login.parse(entry).label not in labels]
+        others = [entry for entry in departure.entries if Login.parse(entry).label not in labels]
         if others and not self._force:
             raise ConflictError(
                 PROJECT_FILE,

@@ -7,31 +7,41 @@ be reached, and *shared* if anything else uses it. An *entry* names a host, as i
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.cli.project.data_checks import refuse_data_loss
-from stead.files import variables
 from stead.files.project_file import Project
+from stead.hosts.departure_rules import (
+    BACKUP_KEYS,
+    TLS_KEYS,
+    WEBHOOK,
+    LostHost,
+    require_expelled,
+    require_purged,
+)
 from stead.hosts.fleet_operations import Uninstall
+from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
-from stead.plan.configuration import read_config
 from stead.plan.host_backups import describe_lost_backups, list_lost_backups
 from stead.plan.leaving_hosts import list_services
 from stead.plan.ring_state import RingState
+from stead.plan.secrets import lost_readers
 from stead.targets.ssh import teardown
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.host_removal import HostRemoval, survey_removal
-from steadlib.cli.console import warn
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError, joined
 from steadlib.limits import JOB_WAIT_S
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from steadlib.spelling import did_you_mean
-from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.secrets.webhook import SECRETS_GROUP
+from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0  # The ring needs some seconds to notice a lost host.
 
@@ -55,64 +65,54 @@ NO_HOST_OPTIONS: Final = HostOptions()
 
 
 class Departure(Struct, frozen=True, kw_only=True):
-    """The hosts that leave a project. `member_ids` has all of them, by entry."""
+    """The hosts that leave a project.
+
+    Attributes:
+        entries: The hosts that the file has dropped.
+        reachable: Those of them that can be stopped.
+        lost: The members that cannot, by member ID. These include former identities.
+    """
 
     project: Project
     options: HostOptions
-    member_ids: dict[str, str]
-    lost: tuple[str, ...]
+    entries: tuple[str, ...]
+    reachable: tuple[str, ...]
+    lost: dict[str, LostHost]
     removal: HostRemoval
     plan: tuple[str, ...] = ()
-    secret_names: tuple[str, ...] = ()
-
-    @property
-    def reachable(self) -> list[str]:
-        return [entry for entry in self.member_ids if entry not in self.lost]
 
     def finish(self, connections: Connections) -> None:
         """Clean, stop and expel the hosts, from which the deployment has unloaded the project."""
+        purged = [key for key in self.reachable if self.options.purges and self.options.names(key)]
+        connections.acquire_both_mutexes(self.reachable, "host remove")
+        # If this fails, the host is still in the ring, where a repeated command finds it.
+        map_concurrently(purged, lambda entry: self._delete_files(connections.open_member(entry)))
         self.removal.finish(connections, store_ring_key=None, purge=False)
-        for entry in self.member_ids:
-            self._warn_about(entry)
         cleaned = [entry for entry in self.reachable if entry not in connections.failures]
         connections.try_each(lambda entry: self._conclude(connections, entry), cleaned)
         if failed := [entry for entry in self.reachable if entry in connections.failures]:
             raise joined([connections.failures[entry] for entry in failed])
+        if self.options.forgets:
+            require_expelled([host.name for host in self.lost.values() if host.is_shared])
 
-    def _warn_about(self, entry: str) -> None:
-        login, member_id = Login.parse(entry), self.member_ids[entry]
-        if self.secret_names:
-            warn(
-                f"{login.label} may have had access to these secrets; rotate them if you no longer "
-                f"trust the host: {summarize_names(self.secret_names, limit=20)}"
-            )
-        if entry not in self.lost or member_id in self.removal.expelled_ids:
-            return
-        advice = f"{self.project.format_command('host remove')} --forget {login}"
-        if self.options.forgets:  # Another owner lists it.
-            advice = "remove it from the other projects and the fleet file too"
-        warn(f"{login} could not be stopped, and keeps the ring key; if it is lost: {advice}")
+    def _delete_files(self, host: HostConnection) -> None:
+        host.refresh_services()
+        if loaded := host.services.keys() & self.removal.services:
+            cause = f"still runs {summarize_names(sorted(loaded))}, so it is not purged"
+            raise UnavailableError(host.shown_name, cause, next="repeat the command")
+        require_purged(host.shown_name, teardown.delete_service_data(host, self.removal.services))
 
     def _conclude(self, connections: Connections, entry: str) -> None:
         host, service = connections.open_agent(entry), self.project.service
         if not (self.options.purges and self.options.names(entry)):
             host.say("removed the host and deleted its secrets; data is kept in /hab/svc")
             return
-        is_shared = entry in self.removal.shared
-        if is_shared and (loaded := host.services.keys() & self.removal.services):
-            cause = f"still runs {summarize_names(sorted(loaded))}, so it is not purged"
-            raise UnavailableError(host.shown_name, cause, next="repeat the command")
-        names = [*self.removal.services, *(() if is_shared else teardown.BUNDLED_SERVICES)]
-        remaining = teardown.delete_service_data(host, names)
         outcome = f"deleted all files of {service} except for backups"
-        if remaining:
-            warn(
-                f"{host.shown_name}: could not delete {summarize_names(remaining)}; "
-                "file systems that are mounted there are skipped"
-            )
-        elif is_shared:
+        if entry in self.removal.shared:
             host.say(f"{outcome}; Stead stays installed for the other services on this host")
-        elif kept := teardown.list_service_backups(host) or host.call(Uninstall()):
+            return
+        teardown.delete_service_data(host, teardown.BUNDLED_SERVICES)  # Uninstall names the rest.
+        if kept := teardown.list_service_backups(host) or host.call(Uninstall()):
             host.say(f"{outcome}; Stead stays installed because of {summarize_names(kept)}")
         else:
             host.ssh.run(teardown.DELETE_BUILDS_SCRIPT, as_root=False)
@@ -124,7 +124,8 @@ def plan_departure(
 ) -> Departure | None:
     """Inspect the leaving hosts, if there are any, and refuse a removal that would lose data."""
     member_ids = _find_leaving(project, connections, state, options)
-    if not member_ids:
+    stranded = _find_stranded(connections, state, member_ids.values())
+    if not member_ids and not stranded:
         return None
     connections.add_former_hosts(member_ids)
 
@@ -133,26 +134,79 @@ def plan_departure(
             raise ConflictError(entry, "is another host than the one that the project has used")
 
     connections.try_each(identify, member_ids, is_quiet=True)
-    lost = tuple(entry for entry in member_ids if entry in connections.failures)
-    _await_loss(connections, {entry: member_ids[entry] for entry in lost})
+    unreachable = {key: member_ids[key] for key in member_ids if key in connections.failures}
+    _await_loss(connections, unreachable)
     shared_ids = _list_shared(state, member_ids.values())
-    reachable = [entry for entry in member_ids if entry not in lost]
+    lost = stranded | {
+        member_id: LostHost(name=str(Login.parse(entry)), is_shared=member_id in shared_ids)
+        for entry, member_id in unreachable.items()
+    }
+    reachable = tuple(entry for entry in member_ids if entry not in unreachable)
     removal = survey_removal(connections, reachable, state.fleet, shared_ids)
-    forgotten = [member_ids[entry] for entry in lost if options.forgets and options.names(entry)]
-    forgotten = [key for key in forgotten if key in state.members and key not in shared_ids]
-    secrets = variables.map_keys_to_secret_names(read_config(state.get_group(project.group)))
+    expelled = [key for key in lost if key in state.members and key not in shared_ids]
     departure = Departure(
         project=project,
         options=options,
-        member_ids=member_ids,
-        lost=lost,
-        removal=replace(removal, expelled_ids=(*removal.expelled_ids, *forgotten)),
-        secret_names=tuple(sorted(key.removeprefix("env.") for key in secrets)),
+        entries=tuple(member_ids),
+        reachable=reachable,
+        lost={key: _add_secrets(host, key, project, state) for key, host in lost.items()},
+        removal=replace(removal, expelled_ids=(*removal.expelled_ids, *expelled)),
     )
     losses = refuse_data_loss(
         project, connections, state, member_ids, may_leave_data=options.may_leave_data
     )
-    return replace(departure, plan=(*losses, *_describe(departure, state)))
+    lost_backups = list_lost_backups(state, member_ids.values())
+    notes = filter(None, (describe_lost_backups(item, is_purge=False) for item in lost_backups))
+    return replace(departure, plan=(*losses, *_describe(departure), *notes))
+
+
+def _find_stranded(
+    connections: Connections, state: RingState, leaving_ids: Collection[str]
+) -> dict[str, LostHost]:
+    """Return the other members that are unreachable and unused, but still have the ring key.
+
+    Either their host has been reinstalled, or the command that removed them was interrupted.
+    """
+    declaration = state.fleet.declaration
+    stranded = {
+        member_id: LostHost(name=state.members[member_id].name)
+        for member_id in state.members.keys() & declaration.former_hosts
+    }
+    for entry, host in declaration.hosts.items():
+        if entry in connections.entries and host.member_id in state.members:
+            present_id = _read_member_id(connections, entry)
+            if present_id and present_id != host.member_id:
+                name = str(Login.parse(entry))
+                stranded[host.member_id] = LostHost(name=name, is_reinstalled=True)
+    others = {*leaving_ids, *state.list_reachable(), *_list_shared(state, stranded)}
+    return {key: host for key, host in stranded.items() if key not in others}
+
+
+def _add_secrets(host: LostHost, member_id: str, project: Project, state: RingState) -> LostHost:
+    declaration = state.fleet.declaration
+    rotations = lost_readers.choose_rotations(state, [member_id], declaration.services)
+    replaced = set[str]().union(*(lost_readers.list_keys(declaration, name) for name in rotations))
+    groups = {*declaration.list_groups(), PROXY_GROUP, SECRETS_GROUP}
+    groups.update(key.partition(":")[0] for key in declaration.secret_names)
+    kept = lost_readers.list_known_keys(state, member_id, groups) - replaced
+    client_keys = (key for key in replaced if key.startswith(f"{project.group}:"))
+    return replace(
+        host,
+        replaced_secrets={_name_secret(project, key) for key in client_keys},
+        kept_secrets={
+            _name_secret(project, key) for key in kept if not key.endswith(PERMIT_SECRET)
+        },
+    )
+
+
+def _name_secret(project: Project, location: str) -> str:
+    """Return the name by which the user knows the secret at GROUP:KEY."""
+    group, _, key = location.partition(":")
+    if group == project.group:
+        return key.removeprefix("env.")
+    if is_key_group(group):
+        return BACKUP_KEYS
+    return {PROXY_GROUP: TLS_KEYS, SECRETS_GROUP: WEBHOOK}.get(group, location)
 
 
 def _find_leaving(
@@ -224,18 +278,13 @@ def _list_shared(state: RingState, member_ids: Iterable[str]) -> set[str]:
     return busy | state.list_foreign_hosts()
 
 
-def _describe(departure: Departure, state: RingState) -> list[str]:
+def _describe(departure: Departure) -> list[str]:
     service, options, lines = departure.project.service, departure.options, []
     for entry in departure.reachable:
         label = Login.parse(entry).label
         lines.append(f"{label}: drain and stop {service}; remove the host from DNS first")
         if options.purges and options.names(entry):
             lines.append(f"{label}: delete all files of {service}, including its data")
-    for entry in departure.lost:
-        login = Login.parse(entry)
-        lines.append(f"{login} is unreachable: continue without it; remove the host from DNS")
-    lost_backups = list_lost_backups(state, departure.member_ids.values())
-    return [
-        *lines,
-        *filter(None, (describe_lost_backups(item, is_purge=False) for item in lost_backups)),
-    ]
+    for host in departure.lost.values():
+        lines += host.describe()
+    return lines

@@ -7,7 +7,6 @@ decrypt them, and that therefore send notifications.
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from urllib.parse import urlsplit
 
 from hart.config.secret_generation import generate_secret
@@ -23,8 +22,8 @@ from stead.plan.present_secret_versions import name_present_value
 from stead.plan.ring_state import RingState
 from stead.plan.withdrawn_alerts import WEBHOOK_KEY
 from stead.targets.ssh.connections import Connections
-from steadlib.cli.console import show_outcome, warn
-from steadlib.errors import ConflictError, SteadError
+from steadlib.cli.console import show_outcome
+from steadlib.errors import ConflictError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
 from supervisor.client.sealing import fetch_named_readers, seal_value
@@ -79,7 +78,7 @@ def _test_and_store(opened: OpenProject, state: RingState, url: str) -> None:
 
 
 def share_webhook(connections: Connections, earlier: RingState) -> None:
-    """Let the hosts read the webhook that have joined a project since its `earlier` state."""
+    """Let all hosts of a project read the webhook, if its `earlier` state had one."""
     if not earlier.get_group(SECRETS_GROUP).secrets:
         return
     state = connections.read_state(connections.contact)
@@ -88,17 +87,22 @@ def share_webhook(connections: Connections, earlier: RingState) -> None:
         return  # The fleet file chooses its readers.
     group = state.get_group(SECRETS_GROUP)
     readers = set(state.members).intersection(*(item.readers for item in group.secrets.values()))
-    # An operator may have excluded one of the earlier hosts on purpose.
-    excluded = earlier.fleet.declaration.list_member_ids().intersection(group.excluded)
-    if not (missing := sorted(state.fleet.declaration.list_member_ids() - readers - excluded)):
+    if not (missing := sorted(state.fleet.declaration.list_member_ids() - readers)):
         return
+    cause, advice = "no host that has it is reachable", "store it again with stead notify"
     for entry in (*connections.usable, *connections.former_logins):
-        with suppress(SteadError):
+        try:
             if (host := connections.open_member(entry)).member_id in readers:
                 host.send(ChangeSecretReaders(group=SECRETS_GROUP, add=missing))
                 return
-    names = summarize_names(state.name_members(missing))
-    warn(f"{names} cannot read the webhook, so its alerts are not sent; next: stead notify URL")
+        except SteadError as error:
+            cause = str(error)
+            advice = f"{error.next or 'correct that'}; then run the command again, or stead notify"
+    raise UnavailableError(
+        summarize_names(state.name_members(missing)),
+        f"cannot read the webhook, so its alerts are not sent: {cause}; the project is deployed",
+        next=advice,
+    )
 
 
 def show_webhook(url: str, *, as_json: bool) -> None:

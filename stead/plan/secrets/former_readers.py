@@ -28,6 +28,7 @@ from stead.plan.secrets.inputs import GroupAccess, Inputs
 from stead.plan.secrets.new_readers import find_reader_of_all, is_left_behind
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import is_key_group
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.fleet.secrets import rules
 from supervisor.fleet.secrets.rules import Departure, GroupReaders
@@ -124,6 +125,8 @@ def _keeps_author(inputs: Inputs, access: GroupAccess) -> bool:
 
 def plan_known_secrets(inputs: Inputs, removals: Iterable[RemoveHosts]) -> tuple[PlanLine, ...]:
     """Return one risk that names the secrets which the removed hosts know."""
+    if inputs.fleet.owner != FLEET_FILE:
+        return ()  # A project's command deletes the hosts' copies, or else names them itself.
     declared: set[str] = set()
     others: set[str] = set()
     for removal in removals:

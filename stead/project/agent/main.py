@@ -40,6 +40,7 @@ lazy from stead.project.agent import (
     addresses,
     claims,
     cleanup,
+    database_passwords,
     fleet_hosts,
     group_state,
     images,
@@ -72,6 +73,7 @@ def iter_operations() -> Iterator[Operations]:
     yield images.OPERATIONS
     yield keys.OPERATIONS
     yield secret_store.OPERATIONS
+    yield database_passwords.OPERATIONS
     yield services.OPERATIONS
     yield addresses.OPERATIONS
     yield group_state.OPERATIONS

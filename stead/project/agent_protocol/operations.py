@@ -100,6 +100,14 @@ class GetDatabasePassword(Operation[str], tag="database_password"):
     service: str
 
 
+class ReplaceDatabasePassword(Operation[None], tag="replace_database_password"):
+    service: str
+    kind: str  # The kind of server, such as `postgresql`.
+    readers: Sequence[str]  # The member IDs of the hosts that run the application.
+    by: str
+    wait_s: float
+
+
 class FindUnsavedData(Operation[list[UnsavedData]], tag="unsaved_data"):
     """Describe the data outside the volumes of the application's image, if there is any."""
 

@@ -1,4 +1,4 @@
-"""Handle hosts that were offline while the project was restored onto a new ring.
+"""Handle hosts that were offline while they were expelled, or the project moved to a new ring.
 
 Such a host is abandoned. When it boots, it starts the application with data of an older generation
 (see `stead.project.backups.lineage`), because its own ring has not heard of the restore. The next

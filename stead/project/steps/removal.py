@@ -6,8 +6,8 @@ The project record is the project's state as stored on the hosts, and lists its 
 is in one of these states:
 
 - Leaving: it is reachable.
-- Lost: it is unreachable. Once the project continues without it, it is marked as `departed`.
-- Abandoned: it belongs to an earlier ring that a restore has replaced (see abandoned_hosts.py).
+- Lost: it is unreachable. If another project keeps it in the ring, it is marked as `departed`.
+- Abandoned: it was lost, and is expelled or in an earlier ring (see abandoned_hosts.py).
 
 A removed host that nothing else uses must be expelled, which replaces the ring key. The record
 remembers that until the other hosts have confirmed the key, so that any deployment can complete it.
@@ -16,16 +16,16 @@ remembers that until the other hosts have confirmed the key, so that any deploym
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from msgspec import structs
 
-from stead.hosts import running_jobs, tunnels
+from stead.hosts import departure_rules, running_jobs, tunnels
+from stead.hosts.departure_rules import LostHost
 from stead.hosts.fleet_operations import Uninstall
 from stead.hosts.login import Login
 from stead.hosts.operations import StopSupervisor
-from stead.hosts.plan_files import flatten
 from stead.project import data_rules, job_scopes, local_state
 from stead.project.agent_protocol.operations import (
     DeleteSecrets,
@@ -36,7 +36,7 @@ from stead.project.agent_protocol.operations import (
 )
 from stead.project.backups import lineage
 from stead.project.hosts import Host, Hosts
-from stead.project.steps import data, packages, private_network, settings, tls_keys
+from stead.project.steps import data, lost_secrets, packages, private_network, settings, tls_keys
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import warn
 from steadlib.errors import (
@@ -64,10 +64,6 @@ from supervisor.model.secrets import webhook
 
 # The ring needs a few seconds to notice that a host is lost.
 FAILURE_DETECTION_TIMEOUT_S: Final = 30.0
-RING_KEY_WARNING: Final = (
-    "the host still has the ring key; if its disk may be compromised, run this on another host: "
-    "stead ring expel"
-)
 
 
 def start_agents_on_former_hosts(
@@ -123,14 +119,18 @@ def find_lost_hosts(hosts: Hosts) -> dict[str, Member]:
 
 
 def plan_removal(
-    hosts: Hosts, *, may_abandon_data: bool, labels_to_purge: Collection[str] = ()
+    hosts: Hosts,
+    *,
+    may_abandon_data: bool,
+    labels_to_purge: Collection[str] = (),
+    forgotten_labels: Collection[str] = (),
 ) -> list[str]:
     """Describe the removal for the user to confirm.
 
     Raise ConflictError if data would be left behind and `may_abandon_data` is false.
     """
     project, record = hosts.project, hosts.project_record
-    lines = describe_removals(hosts, labels_to_purge)
+    lines = describe_removals(hosts, labels_to_purge, forgotten_labels)
     dropped_files = {} if record.unfinished_restore else data.list_dropped_files(hosts)
     # Find the hosts that store data but are being removed.
     data_host_ids = {host.id for host in dropped_files}
@@ -159,7 +159,9 @@ def plan_removal(
     return lines
 
 
-def describe_removals(hosts: Hosts, labels_to_purge: Collection[str]) -> list[str]:
+def describe_removals(
+    hosts: Hosts, labels_to_purge: Collection[str], forgotten_labels: Collection[str]
+) -> list[str]:
     """Describe what happens to each leaving or lost host."""
     service = hosts.project.service
     lines = [
@@ -173,14 +175,31 @@ def describe_removals(hosts: Hosts, labels_to_purge: Collection[str]) -> list[st
             lines.append(
                 f"{host.label}: delete all files of {service}, including its data{examples}"
             )
-    lines += [
-        f"{member.login} was reinstalled: set it up as a new host"
-        if is_reinstalled(hosts, member.login)
-        else f"{member.login} is unreachable: continue without it; remove the host from DNS"
-        for member in find_lost_hosts(hosts).values()
-        if not member.departed
-    ]
+    for lost in describe_lost_hosts(hosts, forgotten_labels).values():
+        lines += lost.describe()
     return lines
+
+
+def describe_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> dict[str, LostHost]:
+    """Return the lost hosts whose access must be revoked, by their IDs."""
+    members = find_lost_hosts(hosts)
+    shared_ids = list_members_of_other_projects(hosts) if members else set()
+    lost = {}
+    for host_id, member in members.items():
+        is_shared = member.member_id in shared_ids
+        is_replaced = is_reinstalled(hosts, member.login)
+        is_forgotten = is_replaced or Login.parse(member.login).label in forgotten_labels
+        if member.departed and is_shared and not is_forgotten:
+            continue
+        replaced, kept = lost_secrets.list_known_secrets(hosts, host_id)
+        lost[host_id] = LostHost(
+            name=member.login,
+            is_reinstalled=is_replaced,
+            is_shared=is_shared,
+            replaced_secrets=replaced,
+            kept_secrets=kept,
+        )
+    return lost
 
 
 def is_outdated(hosts: Hosts, host: Host) -> bool:
@@ -258,7 +277,7 @@ def read_health_by_member(hosts: Hosts) -> dict[str, str]:
 def mark_lost_hosts_departed(hosts: Hosts) -> None:
     """Mark lost hosts as departed so that rollouts do not wait for them.
 
-    A host that boots again rejoins the ring.
+    A host that boots again before its expulsion rejoins the ring.
     """
     for member in find_lost_hosts(hosts).values():
         if read_health_by_member(hosts).get(member.member_id) in ("suspect", "dead"):
@@ -266,44 +285,38 @@ def mark_lost_hosts_departed(hosts: Hosts) -> None:
 
 
 def revoke_lost_hosts(hosts: Hosts, forgotten_labels: Collection[str]) -> None:
-    """Revoke the lost hosts' access to secrets.
+    """Revoke the lost hosts' access to secrets, and have those expelled that nothing else uses.
 
-    A host stays in the record so that it is stopped if it returns, unless it is one of
+    The record remembers a host so that it is stopped if it returns, unless it is one of
     `forgotten_labels` or another host has taken over its address.
     """
-    for host_id, member in find_lost_hosts(hosts).items():
-        label = Login.parse(member.login).label
-        is_forgotten = label in forgotten_labels or is_reinstalled(hosts, member.login)
-        if not member.departed or is_forgotten:
-            # If another project may still use the host, it keeps its access to the shared secrets
-            # of the reverse proxy and the webhook.
-            other_projects = set(hosts.data_host.call(GetInventory()).projects)
-            other_projects.discard(hosts.project.service)
-            groups = list(list_project_groups(hosts.project.service))
-            if not other_projects:
-                groups += [PROXY_GROUP, webhook.SECRETS_GROUP]
-            revoke_secret_access(hosts, member.member_id, groups)
-            warn_about_exposed_secrets(hosts, member.login)
-            # A host that is not forgotten must be able to rejoin, so that it can be stopped.
-            if is_forgotten and not other_projects:
-                schedule_expulsion(hosts, member.member_id, RemovedHost(login=member.login))
-            else:
-                warn(f"{member.login}: {RING_KEY_WARNING} {member.member_id}")
-        other_members = {
-            other: entry for other, entry in hosts.project_record.hosts.items() if other != host_id
-        }
+    lost_hosts = describe_lost_hosts(hosts, forgotten_labels)
+    if not lost_hosts:
+        return
+    members = {host_id: hosts.project_record.hosts[host_id] for host_id in lost_hosts}
+    for host_id, member in members.items():
+        groups = list(list_project_groups(hosts.project.service))
+        if not lost_hosts[host_id].is_shared:
+            groups += [PROXY_GROUP, webhook.SECRETS_GROUP]
+        revoke_secret_access(hosts, member.member_id, groups)
+    # The record changes last, so that a repeated command finishes what is left.
+    lost_secrets.replace_passwords(hosts)
+    for host_id, member in members.items():
+        lost = lost_hosts[host_id]
+        is_forgotten = lost.is_reinstalled or Login.parse(member.login).label in forgotten_labels
+        if is_forgotten or not lost.is_shared:
+            removed = RemovedHost(login=member.login, is_lost=not lost.is_reinstalled)
+            schedule_expulsion(hosts, member.member_id, removed)
+        record = hosts.project_record
+        other_members = {key: entry for key, entry in record.hosts.items() if key != host_id}
         if is_forgotten:
             hosts.update_record(hosts=other_members)
-        elif not member.departed and member.member_id not in read_health_by_member(hosts):
-            # The project now runs in another ring, which the host must not try to rejoin.
-            abandoned = (*hosts.project_record.abandoned, member.login)
-            hosts.update_record(hosts=other_members, abandoned=abandoned)
+        elif lost.is_shared:  # It can rejoin the ring.
+            departed = structs.replace(member, departed=True)
+            hosts.update_record(hosts={**other_members, host_id: departed})
         else:
-            hosts.update_record(
-                hosts={**other_members, host_id: structs.replace(member, departed=True)}
-            )
-            forget = f"{hosts.project.format_command('host remove')} --forget {member.login}"
-            warn(f"{member.login} could not be stopped; if it is permanently lost: {forget}")
+            abandoned = dict.fromkeys([*record.abandoned, member.login])
+            hosts.update_record(hosts=other_members, abandoned=tuple(abandoned))
 
 
 def schedule_expulsion(hosts: Hosts, member_id: str, removed: RemovedHost) -> None:
@@ -320,7 +333,8 @@ def expel_removed_hosts(hosts: Hosts) -> None:
         if member_id in hosts.list_member_ids():
             continue  # The host has been added again.
         if member_id in other_projects_ids:
-            warn(f"{removed.login} belongs to another project: {RING_KEY_WARNING} {member_id}")
+            if removed.is_lost:  # Otherwise, it has been cleaned, and has joined that project.
+                remaining[member_id] = removed
         elif not expel(hosts, member_id, removed.login):
             remaining[member_id] = removed
     hosts.update_record(hosts_to_expel=remaining)
@@ -350,7 +364,14 @@ def expel(hosts: Hosts, member_id: str, login: str) -> bool:
 
 def require_expulsions(hosts: Hosts) -> None:
     """Raise UnavailableError if a removed host may still know the ring key."""
-    if logins := sorted(removed.login for removed in hosts.project_record.hosts_to_expel.values()):
+    scheduled = hosts.project_record.hosts_to_expel
+    if logins := sorted(removed.login for removed in scheduled.values()):
+        shared_ids = list_members_of_other_projects(hosts).intersection(scheduled)
+        shared_logins = [scheduled[member_id].login for member_id in shared_ids]
+        # The last project that has such a host expels it, so only this command fails.
+        others = {key: removed for key, removed in scheduled.items() if key not in shared_ids}
+        hosts.update_record(hosts_to_expel=others)
+        departure_rules.require_expelled(shared_logins)
         raise UnavailableError(
             summarize_names(logins),
             "may still read the ring, because its key is not replaced on all hosts; "
@@ -379,27 +400,12 @@ def revoke_secret_access(hosts: Hosts, member_id: str, groups: Sequence[str]) ->
     tls_keys.revoke(hosts, member_id)
 
 
-def warn_about_exposed_secrets(hosts: Hosts, label: str) -> None:
-    config = settings.read_applied_config(hosts.data_host, hosts.project.group)
-    names = sorted(
-        dotted_name.removeprefix("env.")
-        for dotted_name, value in flatten(config)
-        if isinstance(value, Mapping)  # A value that is a mapping refers to a secret.
-    )
-    if names:
-        warn(
-            f"{label} may have had access to these secrets; rotate them if you no longer trust the "
-            f"host: {summarize_names(names, limit=20)}"
-        )
-
-
 def remove_leaving_hosts(hosts: Hosts, labels_to_purge: Collection[str]) -> None:
     while hosts.leaving:
         host = hosts.leaving[0]
         running_jobs.finish(job_scopes.select_project(hosts, [host]))
         host.say(f"draining and stopping {hosts.project.service}")
-        is_unused = remove(hosts, host)
-        warn_about_exposed_secrets(hosts, host.label)
+        is_unused = remove(hosts, host, is_purge=host.label in labels_to_purge)
         if host.label in labels_to_purge:
             purge(hosts, host, is_unused=is_unused)
             if removed := hosts.project_record.hosts_to_expel.get(host.member_id):
@@ -417,7 +423,7 @@ def runs_only_project(hosts: Hosts, host: Host) -> bool:
     return host.services.keys() <= {*own_services, WEB_SERVER, *tunnel}
 
 
-def remove(hosts: Hosts, host: Host) -> bool:
+def remove(hosts: Hosts, host: Host, *, is_purge: bool = False) -> bool:
     """Remove a leaving host from the project.
 
     Return True if nothing else uses the host, in which case it has also left the ring.
@@ -444,6 +450,8 @@ def remove(hosts: Hosts, host: Host) -> bool:
         raise StorageError(
             host.label, cause, next="unmount or delete these paths, then run the command again"
         )
+    if is_purge:  # If this fails, the host is still in the record, so the command can be repeated.
+        delete_files(hosts, host)
     if is_unused:
         if hosts.configured and host.id in hosts.project_record.hosts:
             removed = RemovedHost(login=hosts.get_recorded_login(host))
@@ -476,14 +484,15 @@ def revert_additions(hosts: Hosts, added: Sequence[Host], old_record: Record) ->
     packages.prune(hosts)
 
 
+def delete_files(hosts: Hosts, host: Host) -> None:
+    request = PurgeProject(service=hosts.project.service, origin=hosts.project.name)
+    departure_rules.require_purged(host.label, host.call(request))
+
+
 def purge(hosts: Hosts, host: Host, *, is_unused: bool) -> None:
     project = hosts.project
-    if remaining := host.call(PurgeProject(service=project.service, origin=project.name)):
-        warn(
-            f"{host.label}: could not delete {summarize_names(remaining)}; "
-            "file systems that are mounted there are skipped"
-        )
-    elif not is_unused:
+    delete_files(hosts, host)  # The removal has written the record again.
+    if not is_unused:
         host.say(
             f"deleted all files of {project.service}; Stead stays installed for the other services "
             "on this host"

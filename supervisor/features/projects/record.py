@@ -66,6 +66,7 @@ class RemovedHost(Struct, frozen=True, kw_only=True):
 
     login: str
     is_purged: bool = False
+    is_lost: bool = False  # Whether it was unreachable, so that it still has its copy of the key.
 
 
 class Restore(Struct, frozen=True, kw_only=True):
@@ -149,8 +150,8 @@ class Record(Struct, frozen=True, kw_only=True):
       on the hosts may differ from `options`.
     - `unfinished_restore` is the command line of a restore that has put the backup with the ID
       `restored_backup` in place but has steps remaining. The user runs it again to finish them.
-    - `abandoned` lists the logins of hosts in a previous ring that were unreachable during a
-      restore.
+    - `abandoned` lists the logins of hosts that were unreachable during their removal or a
+      restore, and that are no longer in the ring.
     - `restoring` is the command line of a restore that was interrupted and may have replaced only
       part of the data. Only older versions of Stead set it.
     """

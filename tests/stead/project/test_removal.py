@@ -7,9 +7,14 @@ from msgspec.structs import replace
 
 from stead.hosts import install
 from stead.hosts.protocol import ABILITIES
-from stead.project.agent_protocol.operations import GetInventory, ReadRecord
+from stead.project.agent_protocol.operations import (
+    GetInventory,
+    PurgeProject,
+    ReadRecord,
+    ReplaceDatabasePassword,
+)
 from stead.project.hosts import Host, Hosts
-from steadlib.errors import ConflictError, DeniedError, NotFoundError
+from steadlib.errors import ConflictError, DeniedError, NotFoundError, StorageError
 from steadlib.messages import to_plain
 from supervisor.features.expulsion.messages import ExpelMember, MemberExpelled
 from supervisor.features.projects.record import Member, Record
@@ -47,14 +52,14 @@ def project(ring, tmp_path, monkeypatch):
     return project
 
 
-def remove(project, **options):
+def remove(project, *, assume_yes=True, **options):
     deploy(
         project.agents[:2],
         FIRST,
         command_name="host remove",
         should_build=False,
         checks_protection=False,
-        assume_yes=True,
+        assume_yes=assume_yes,
         unlisted_hosts=["web3"],
         **options,
     )
@@ -122,3 +127,48 @@ def test_a_host_that_another_project_has_added_is_not_expelled(project, ring, mo
     monkeypatch.setattr(FakeAgent, "perform", perform_with_blog)
     remove(project)
     assert project.expelled == []
+
+
+def intercept(monkeypatch, kind, respond):
+    """Let `respond` answer the agents' operations of one kind."""
+    perform = FakeAgent.perform
+
+    def perform_or_respond(agent, operation, sink):
+        return (
+            respond(operation) if isinstance(operation, kind) else perform(agent, operation, sink)
+        )
+
+    monkeypatch.setattr(FakeAgent, "perform", perform_or_respond)
+
+
+def test_a_lost_host_is_expelled_and_its_secrets_are_replaced_or_confirmed(
+    project, ring, monkeypatch, capsys
+):
+    member_id, project.waiting_for, replacements = ring.hosts[2].member_id, [], []
+    del project.agents[2], ring.hosts[2]
+    intercept(monkeypatch, ReplaceDatabasePassword, replacements.append)
+    for key in ("redis.password", "env.SECRET_KEY"):
+        ring.configs["shop.default"][key] = {"secret": f"ring:shop.default/{key}"}
+
+    with pytest.raises(ConflictError):
+        remove(project, assume_yes=False)
+    assert "SECRET_KEY" in capsys.readouterr().err
+    assert (project.expelled, replacements) == ([], [])
+
+    remove(project)
+    deploy(project.agents, FIRST)
+    assert project.expelled == [member_id]
+    readers = [host.member_id for host in ring.hosts]
+    assert [(item.kind, list(item.readers)) for item in replacements] == [("redis", readers)]
+    assert Record.from_wire(project.agents[0].record).abandoned == ("web3",)
+
+
+def test_a_purge_fails_until_a_repetition_has_deleted_everything(project, ring, monkeypatch):
+    project.waiting_for, mounts = [], ["/hab/svc/shop"]
+    intercept(monkeypatch, PurgeProject, lambda _: mounts)
+    with pytest.raises(StorageError, match="/hab/svc/shop"):
+        remove(project, hosts_to_purge=["web3"])
+
+    mounts.clear()
+    remove(project, hosts_to_purge=["web3"])
+    assert project.expelled == [ring.hosts[2].member_id]

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from typing import Final
 
 from msgspec.structs import asdict
 
@@ -25,6 +26,8 @@ from supervisor.backups.databases import SERVERS
 from supervisor.backups.snapshots import ListedBackup, describe_backup
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import CREDENTIALS_FILE, KEY_FILE, SSH_KEY_FILE
+
+PASSWORD_FILE: Final = "database.password"  # noqa: S105
 
 
 def open_data_set(service: str) -> DataSet:
@@ -45,9 +48,9 @@ def store_or_get_backup_key(request: operations.BackupKey) -> str:
 def get_database_password(request: operations.GetDatabasePassword) -> str:
     """Return the project's database password, and generate it on first use."""
     data = open_data_set(request.service)
-    if password := data.access_file("database.password"):
+    if password := data.access_file(PASSWORD_FILE):
         return password
-    return data.access_file("database.password", secrets.token_hex(32))
+    return data.access_file(PASSWORD_FILE, secrets.token_hex(32))
 
 
 def set_backup_login(request: operations.SetBackupLogin) -> str:
