@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -134,6 +135,13 @@ class BackupPreparation:
             sockets=frozenset(filter(ring.has_socket_of, state.members)),
         )
 
+    @cached_property
+    def _recorded(self) -> Location | None:
+        """The location of a converted project, until it has declared its own."""
+        if self._fleet.owner == FLEET_FILE or self._earlier.key_name:
+            return None
+        return project_backup_key.fetch_recorded_location(self._ring, self._inputs.state)
+
     def run(self) -> FleetWithBackups:
         """Return the file with the secrets for its backups, and with the backups that were read."""
         fleet, earlier = self._fleet, self._earlier
@@ -170,6 +178,8 @@ class BackupPreparation:
             stack_key = self._stack.backup_key if self._stack else ""
             return backup_keys.list_available_keys(fleet.backup_name, stack_key)
         project_backup_key.refuse_if_only_hosts_keep_key(fleet, state)
+        if self._recorded is not None:
+            return [project_backup_key.continue_recorded_key(fleet, self._recorded)]
         key = project_backup_key.keep_key(self._ring, state)
         return [key] if key else project_backup_key.list_first_keys(fleet)
 
@@ -250,10 +260,7 @@ class BackupPreparation:
             if self._is_dry_run and self._place.kind == "host":
                 warn("a dry run does not read the backups, because it authorizes no SFTP key")
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
-            has_access = self._stack is not None and self._stack.uses_instance_roles
-            # An instance's IAM role needs no credentials, so its access is an empty JSON object.
-            access = "{}" if has_access else obtain_access(self._place, fleet.backup_name)
-            values[ACCESS_SECRET] = access
+            values[ACCESS_SECRET] = self._obtain_access()
         saved, unread = {}, []
         for name in services:
             location = Location(
@@ -268,6 +275,14 @@ class BackupPreparation:
             ]:
                 saved[name] = max(backups, key=lambda backup: backup.at)
         return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
+
+    def _obtain_access(self) -> str:
+        if self._stack is not None and self._stack.uses_instance_roles:
+            return "{}"  # An instance's IAM role needs no credentials.
+        location = format_location(self._fleet.backups.place)
+        if self._recorded is not None and self._recorded.place.rstrip("/") == location:
+            return self._recorded.access
+        return obtain_access(self._place, self._fleet.backup_name)
 
     def _find_reader(self) -> str:
         """Return a host that has the access and whose control socket is at hand, or ""."""

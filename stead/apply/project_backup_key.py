@@ -6,13 +6,17 @@ from contextlib import suppress
 
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
+from stead.files.backup_and_data_settings import format_location
 from stead.files.fleet_file import FleetFile
 from stead.hosts import local_backup_keys
 from stead.plan.placement import place_services
 from stead.plan.ring_state import RingState
 from steadlib.errors import SteadError, UsageError
+from supervisor.fleet.conversion_messages import GetRecordedLocation
+from supervisor.fleet.core.owners import name_application
 from supervisor.fleet.data.messages import GetProjectBackupKey
 from supervisor.model.backups.keys import generate_key
+from supervisor.model.backups.tasks import Location
 
 
 def find_available_key(state: RingState) -> str:
@@ -39,18 +43,41 @@ def _fetch_key(ring: Ring, state: RingState) -> str:
     return ""
 
 
+def fetch_recorded_location(ring: Ring, state: RingState) -> Location | None:
+    """Return how Stead 0.5.0 has backed a converted project up, if any host knows that."""
+    request, locations = GetRecordedLocation(service=name_application(state.owner)), []
+    for host in sorted(state.fleet.declaration.list_member_ids()):
+        if state.is_reachable(host) and ring.has_socket_of(host):
+            locations.append(ring.send_to(host, request))
+    # Only the data host knows the place.
+    return max(filter(None, locations), key=lambda location: bool(location.place), default=None)
+
+
+def continue_recorded_key(fleet: FleetFile, recorded: Location) -> str:
+    """Return a converted project's key, of which its users have already stored their copies."""
+    is_moved = format_location(fleet.backups.place) != recorded.place.rstrip("/")
+    is_available = recorded.key in backup_keys.list_available_keys(fleet.backup_name)
+    if is_moved and not (backup_keys.can_keep_new_key(fleet) or is_available):
+        raise _build_unkept_error(fleet)
+    return recorded.key
+
+
 def refuse_if_only_hosts_keep_key(fleet: FleetFile, state: RingState) -> None:
     """Refuse a new location whose backups could not be read after the loss of the hosts."""
     earlier = state.fleet.declaration.backups
     if not earlier.key_name or earlier.place == fleet.backups.place:
         return
     if not (backup_keys.can_keep_new_key(fleet) or find_available_key(state)):
-        raise UsageError(
-            f"the backup key of {fleet.owner}",
-            "may exist only on the hosts, so the backups could not be read after their loss",
-            next="run this command in a terminal on your own machine, which saves the key; or set "
-            f"{local_backup_keys.KEY_VARIABLE} to that key",
-        )
+        raise _build_unkept_error(fleet)
+
+
+def _build_unkept_error(fleet: FleetFile) -> UsageError:
+    return UsageError(
+        f"the backup key of {fleet.owner}",
+        "may exist only on the hosts, so the backups could not be read after their loss",
+        next="run this command in a terminal on your own machine, which saves the key; or set "
+        f"{local_backup_keys.KEY_VARIABLE} to that key",
+    )
 
 
 def list_first_keys(fleet: FleetFile) -> list[str]:

@@ -9,11 +9,11 @@ exactly as they run. The file then follows as an ordinary change, with its rollo
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from stead.apply.ring import Ring
-from stead.files.fleet_file import FleetFile
+from stead.files.fleet_file import FleetFile, SecretKey
 from stead.plan.adoptable_services import list_running
 from stead.plan.plan_steps import TakeOverServices
 from stead.plan.ring_state import RingState
@@ -55,7 +55,7 @@ def take_over(ring: Ring, step: TakeOverServices) -> None:
         builds=declaration.builds,
     )
     _require_same_hosts(fleet, adopted, state, running)
-    _align_secrets(ring, fleet, state)
+    align_secrets(ring, (secret.keys for secret in fleet.secrets.values()), state)
     # A declaration is a fleet file as the ring stores it. This one becomes the first revision.
     request = PublishFleet(declaration=adopted, expected_revision=0, summary=str(line), groups={})
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
@@ -94,13 +94,13 @@ def _require_same_hosts(
             )
 
 
-def _align_secrets(ring: Ring, fleet: FleetFile, state: RingState) -> None:
+def align_secrets(ring: Ring, secrets: Iterable[Sequence[SecretKey]], state: RingState) -> None:
     """Record which keys of a secret have the same value, although they were stored separately.
 
     Such keys get the same *stamp*, the time at which a value was set, by which plans compare them.
     """
-    for secret in fleet.secrets.values():
-        stored = {key: state.get_group(key.group).secrets.get(key.key) for key in secret.keys}
+    for keys in secrets:
+        stored = {key: state.get_group(key.group).secrets.get(key.key) for key in keys}
         (source, original), *others = stored.items()
         for key, facts in others:
             if original is None or facts is None or facts.stamp == original.stamp:

@@ -119,15 +119,15 @@ def plan_handovers(
         is_stopped = not all(fleet.services[service].spec.should_run for service in successors)
         if not loaded or is_stopped or any(_find_backup_lines(fleet, reports)):
             continue
-        reason = "once the fleet's backups have passed a restore test"
+        reason = "once the new backups have passed a restore test"
         if new.backups.is_declined:
             reason = "the file declines backups"
         line = PlanLine(
             "stop",
-            f"the project's backups of {name}",
+            f"the earlier backups of {name}",
             f"{reason}; the existing ones are kept",
             state.name_members(loaded),
-            is_removal=True,
+            is_removal=fleet.owner == FLEET_FILE,
         )
         with_files = {service for item in reports for service in item.services_with_files}
         yield EndProjectBackups(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from stead.clones import get_deployer_name, read_head, run_git
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 
 
 def describe_working_tree(directory: Path) -> Deployment:

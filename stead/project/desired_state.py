@@ -30,7 +30,7 @@ from steadlib.cli.duration import format_duration
 from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import from_plain, to_plain
 from steadlib.schedules.schedule import read_duration
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.service import LoadOptions
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.spec.publication import Publication

@@ -22,7 +22,7 @@ from stead.files.project_file import Project
 from stead.hosts.login import Login
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.features.projects.record import State
+from supervisor.fleet.core.project_record import State
 
 STATES_KEPT: Final = 20
 # The configuration keys that Stead derives from the hosts and the project file, as (table, key).

@@ -37,7 +37,7 @@ from steadlib.messages import to_plain
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.control.messages import Request
-from supervisor.features.projects.record import Record, pick_newest_record
+from supervisor.fleet.core.project_record import Record, pick_newest_record
 from supervisor.model.messages.config import ChangeSecretReaders, StoredSecret
 from supervisor.model.messages.host_file import GetHostState
 from supervisor.model.spec.format import read_spec

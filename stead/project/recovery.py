@@ -60,8 +60,8 @@ from steadlib.errors import ConflictError, ErrorCode, SteadError
 from steadlib.listing import summarize_names
 from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.base import clock
-from supervisor.features.projects.record import Deployment, Record, Restore
 from supervisor.features.projects.services import select_project_services
+from supervisor.fleet.core.project_record import Deployment, Record, Restore
 from supervisor.model.backups import generations
 
 

@@ -73,7 +73,7 @@ from steadlib.git import FETCH_COMMAND, find_outdated_submodules
 from steadlib.limits import JOB_WAIT_S
 from steadlib.spelling import did_you_mean
 from supervisor.base import clock
-from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.fleet.core.project_record import Deployment, Member, Record
 from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import BackupState
 

@@ -1,6 +1,6 @@
-"""Describe the projects on this host, which a fleet file takes over.
+"""Describe the projects on this host, which a declaration takes over.
 
-A *project* is a single application that `stead up` has deployed. It has a directory on each of its
+A *project* is a single application that Stead 0.5.0 has deployed. It has a directory on each of its
 hosts, with its record. Its *backup services* are its backup job and its archiver, which run beside
 the fleet's own backups until stead/plan/project_handover.py ends them.
 
@@ -15,8 +15,6 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from msgspec import Struct
-
 from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.errors import InputError, StorageError
 from steadlib.files import write_atomic
@@ -24,11 +22,13 @@ from steadlib.messages import from_plain
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
-from supervisor.fleet.core.document import read_document
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owners import name_application
+from supervisor.fleet.core.project_record import Record
 from supervisor.fleet.data import observer
 from supervisor.fleet.planning_messages import InspectProjects, ProjectFacts
-from supervisor.model.backups.backup_state import STATE_FILE
+from supervisor.model.backups.backup_state import STATE_FILE, BackupState
 from supervisor.model.lifecycle.events import ServiceState
 from supervisor.model.storage.project_paths import (
     BACKUP_PACKAGE,
@@ -40,41 +40,27 @@ from supervisor.service.host_interfaces import HostPort
 from supervisor.service.instance import Service
 
 
-class StoredMember(Struct):
-    login: str = ""
-
-
-class StoredRecord(Struct):
-    """The part of a project's record that concerns its backups."""
-
-    hosts: dict[str, StoredMember] = {}
-    copy_host: str = ""
-    servers: dict[str, str] = {}
-    backup_at: str = ""
-    restoring: str = ""
-    unfinished_restore: str = ""
-
-
-class StoredBackupState(Struct):
-    place: str = ""
-
-
-def _get_projects_dir(host: HostPort) -> Path:
+def get_projects_dir(host: HostPort) -> Path:
     return host.root.path / "projects"
 
 
 def note_conversion(host: HostPort, service: str) -> bool:
     """Return whether a project is converted, and record that if it is new."""
-    path = _get_projects_dir(host) / service / CONVERTED_FILE
+    path = get_projects_dir(host) / service / CONVERTED_FILE
     if path.exists():
         return True
     with suppress(InputError):  # The converger reports an unreadable declaration.
-        declaration = read_document(host.records, FLEET_FILE).content.declaration
-        if service in {*declaration.services, *(data.source for data in declaration.data.values())}:
+        declarations = (item.content.declaration for item in iter_documents(host.records))
+        if any(_has_application(declaration, service) for declaration in declarations):
             with suppress(StorageError):  # The next call tries again.
                 write_atomic(path, b"", mode=0o600)
             return True
     return False
+
+
+def _has_application(declaration: Declaration, service: str) -> bool:
+    sources = (data.source for data in declaration.data.values())
+    return service in {name_application(declaration.owner), *declaration.services, *sources}
 
 
 def list_backup_services(host: HostPort, service: str) -> list[str]:
@@ -91,13 +77,13 @@ def list_backup_services(host: HostPort, service: str) -> list[str]:
 async def inspect_projects(
     host: Host, request: InspectProjects, _: ProgressCallback
 ) -> list[ProjectFacts]:
-    paths = sorted(_get_projects_dir(host).glob(f"*/{RECORD_FILE}"))
+    paths = sorted(get_projects_dir(host).glob(f"*/{RECORD_FILE}"))
     return [await _describe_project(host, path.parent) for path in paths]
 
 
 async def _describe_project(host: Host, directory: Path) -> ProjectFacts:
     service = directory.name
-    record = _read_file(directory / RECORD_FILE, StoredRecord)
+    record = read_json_file(directory / RECORD_FILE, Record)
     services = [service, *(f"{service}-{kind}" for kind in BACKING_SERVICES)]
     return ProjectFacts(
         service=service,
@@ -106,15 +92,15 @@ async def _describe_project(host: Host, directory: Path) -> ProjectFacts:
         backup_services=list_backup_services(host, service),
         services=services,
         services_with_files=await asyncio.to_thread(_select_with_files, host, services),
-        location=_read_file(directory / STATE_FILE, StoredBackupState).place,
+        location=read_json_file(directory / STATE_FILE, BackupState).place,
         schedule=record.backup_at,
-        copy_host=record.hosts.get(record.copy_host, StoredMember()).login,
+        copy_host=record.copy_member.login if record.copy_member else "",
         archives_log="postgresql" in record.servers,
         unfinished_restore=record.unfinished_restore or record.restoring,
     )
 
 
-def _read_file[T](path: Path, value_type: type[T]) -> T:
+def read_json_file[T](path: Path, value_type: type[T]) -> T:
     """Read a JSON file. A missing or corrupt one counts as empty, as it does for the project."""
     with suppress(FileNotFoundError, ValueError, InputError):
         return from_plain(json.loads(path.read_bytes()), value_type, thing=str(path))

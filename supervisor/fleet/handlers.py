@@ -23,6 +23,7 @@ from supervisor.fleet import (
     postgresql_collation,  # noqa: F401
     project_edits,  # noqa: F401
     publisher,
+    recorded_projects,  # noqa: F401
     restore_handlers,  # noqa: F401 (This registers them.)
     ring_inspection,  # noqa: F401
 )

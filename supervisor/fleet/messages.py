@@ -19,6 +19,7 @@ from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.core.group_selection import OpenChange
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.core.status_types import (
     Checkout,
     Convergence,
@@ -112,6 +113,7 @@ class PublishFleet(Request[int], tag="fleet publish"):
     retry: bool = False  # Whether to try the changes again that were rolled back.
     # For each service that hosts lose, the services that need its ports or its data there.
     successors: dict[str, tuple[str, ...]] = {}
+    earlier_entries: tuple[Entry, ...] | None = None  # The history of a project that is converted.
 
 
 class ShareDepotToken(Request[None], tag="fleet depot token"):

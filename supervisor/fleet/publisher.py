@@ -188,7 +188,9 @@ async def publish(
         refuse_further_project(view)
     revision = choose_revision(view, request.declaration)
     content = await publication.build_content(revision, list_releases(view, request, groups))
-    if view.owner != FLEET_FILE:
+    if request.earlier_entries is not None:
+        content = replace(content, entries=request.earlier_entries)
+    elif view.owner != FLEET_FILE:
         content = record_revision(view, content, revision, command)
     body = encode_body(replace(content, permits=signed), request)
     try:

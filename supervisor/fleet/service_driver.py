@@ -37,7 +37,7 @@ from supervisor.fleet import service_observer, service_replacements
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.host_reports import NO_PERMIT
 from supervisor.fleet.core.owners import describe_revision
-from supervisor.fleet.core.service_ownership import Managed, with_declared_address
+from supervisor.fleet.core.service_ownership import Managed
 from supervisor.fleet.core.service_states import RULES, Action, State, classify
 from supervisor.fleet.core.service_statuses import (
     CONVERGED,
@@ -207,7 +207,7 @@ class ServiceDriver:
         current = self._host.specs.require(self._name)
         expected = service_observer.find_expected_spec(view, current)
         assert expected is not None
-        if (spec := with_declared_address(current, parse_spec(expected))) != current:
+        if (spec := service_observer.build_adopted_spec(view, current, expected)) != current:
             self._host.specs.write(spec)
             reconcile_all(self._host)
         self._memory.save_service(self._name, Managed(expected, view.content.id))

@@ -107,7 +107,7 @@ def _observe_assigned(
     """
     expected = find_expected_spec(view, spec)
     if managed is None and expected is not None:
-        spec = service_ownership.with_declared_address(spec, parse_spec(expected))
+        spec = build_adopted_spec(view, spec, expected)
     # This comparison ignores whether the service is up or down, which has its own flags.
     has_expected_spec = expected is not None and service_ownership.has_settings(
         spec, parse_spec(expected)
@@ -132,6 +132,12 @@ def _observe_assigned(
         is_stopped_by_hand=should_run and not spec.should_run,
         is_started_by_hand=spec.should_run and not should_run,
     )
+
+
+def build_adopted_spec(view: FleetView, spec: ServiceSpec, expected: str) -> ServiceSpec:
+    service = view.host.services.get(spec.name)
+    release = service.release if service is not None else None
+    return service_ownership.prepare_adoption(spec, parse_spec(expected), release)
 
 
 def find_expected_spec(view: FleetView, spec: ServiceSpec) -> str | None:

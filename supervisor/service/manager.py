@@ -183,7 +183,10 @@ def reconcile_one(host: HostPort, name: str, spec: ServiceSpec | None) -> bool:
         current_spec = service.spec
     is_up = service is not None and service.machine.state in UP_STATES
     prepared = service.run.prepared if service is not None and is_up else None
-    step = reconcile(current_spec, spec, prepared.declared_binds if prepared is not None else None)
+    if service is None or prepared is None:
+        step = reconcile(current_spec, spec)
+    else:
+        step = reconcile(current_spec, spec, prepared.declared_binds, service.release)
     if service is not None and spec is not None and step.action is ReconcileAction.ADOPT_SPEC:
         service.state_trial.record_unused_binds(spec)
     apply_step(host, service, spec, step)

@@ -29,7 +29,7 @@ from supervisor.backups.staging import _read_manifest
 from supervisor.features.metrics.core.series import METRICS
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.metrics.store import read_cells
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.log_state import LogState
 from tests.support.projects.archived_server import Server, create_work_dir, find_programs

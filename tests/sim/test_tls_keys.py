@@ -22,7 +22,7 @@ from supervisor.certificates import replacement
 from supervisor.certificates.certificate_watch import check_certificates
 from supervisor.certificates.keeper import CertificateKeeper
 from supervisor.certificates.pem import new_key
-from supervisor.features.projects.record import Member, Record
+from supervisor.fleet.core.project_record import Member, Record
 from supervisor.model.messages.host_file import GetGroupVersions
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.certificates.self_signed import certificate_for

@@ -23,6 +23,7 @@ from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project.connecting import translate_for_ring
+from stead.cli.project.conversion import convert_if_needed
 from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
@@ -39,7 +40,7 @@ from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConfigError, ConflictError, SteadError
+from steadlib.errors import ConfigError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.messages import FleetState, GetFleet
@@ -91,8 +92,9 @@ def deploy(
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
+        may_lose_data = adjust is not None or hosts.may_leave_data
         state = target.ring.fetch_state()
-        _refuse_unconverted(checkout, state)
+        state = convert_if_needed(project, target, state, may_lose_data=may_lose_data)
         change.review(state)
         if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
@@ -172,13 +174,6 @@ def _apply_with_required_values(
         readers = target.setup.member_ids.values()
         VariableStore(checkout, target.ring, target.ring.fetch_state(), readers).change(changes)
         apply_to_target(target, fleet, options)
-
-
-def _refuse_unconverted(checkout: ProjectDirectory, state: RingState) -> None:
-    service = checkout.project.service
-    is_foreign = service in state.list_foreign_services()  # The plan names its owner.
-    if state.get_group(checkout.project.group).members and not (state.fleet.revision or is_foreign):
-        raise ConflictError(service, "already runs without a declaration")
 
 
 def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> None:

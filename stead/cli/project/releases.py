@@ -26,7 +26,7 @@ from steadlib.cli.console import show_outcome, show_rows, warn
 from steadlib.cli.options import json_option
 from steadlib.errors import ConflictError
 from supervisor.base import clock
-from supervisor.features.projects.record import Record, State
+from supervisor.fleet.core.project_record import Record, State
 from supervisor.model.messages.deploy import (
     GetRollout,
     RollBack,

@@ -33,7 +33,9 @@ from stead.files.fleet_file import LOCAL_HOST
 from stead.plan.implied.database_logins import Client, is_server
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
+from steadlib.http.loopback import is_loopback
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.spec.spec import Topology
 
 REPLICATION_KEY: Final = "replication_password"
@@ -216,8 +218,15 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
         for client in clients
     )
     # A server with closed ports always listens, so that a new host does not restart it.
-    if entry.spec.isolate or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
+    listens_early = entry.spec.isolate and not _runs_on_loopback(inputs, server, clients[0].kind)
+    if listens_early or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
         yield _listen_for_other_hosts(inputs, server, clients[0].kind)
+
+
+def _runs_on_loopback(inputs: Inputs, server: str, kind: str) -> bool:
+    """Return whether a project's server would have to restart to listen on other addresses."""
+    address = inputs.read_stored(server, (BACKING_SERVICES[kind].listen_key,)) or "127.0.0.1"
+    return inputs.fleet.owner != FLEET_FILE and inputs.is_running(server) and is_loopback(address)
 
 
 def _listen_for_other_hosts(inputs: Inputs, server: str, kind: str) -> Implied:

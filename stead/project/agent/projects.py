@@ -35,7 +35,7 @@ from steadlib.version_check import build_too_old_error
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
 from supervisor.features.projects.data_marks import iter_marks
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
 from supervisor.model.messages.service import LoadOptions

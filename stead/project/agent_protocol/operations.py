@@ -37,7 +37,7 @@ from stead.project.backups.cutover_rules import Outcome
 from supervisor.backups.backup_manifest import StagedBackup
 from supervisor.backups.log_catalog import Recovery
 from supervisor.backups.snapshots import LaterBackup, ListedBackup
-from supervisor.features.projects.record import Restore
+from supervisor.fleet.core.project_record import Restore
 from supervisor.model.reverse_proxy import SiteResponse
 
 # --- Hosts and their supervisors

@@ -20,7 +20,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from supervisor.features.projects.record import Restore
+from supervisor.fleet.core.project_record import Restore
 
 COORDINATOR_LOST_S: Final = 60.0
 # The coordinator needs no longer than the application's startup timeout to decide.

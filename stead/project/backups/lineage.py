@@ -14,7 +14,7 @@ from enum import Enum, auto
 from msgspec import Struct
 
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH, Lineage
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.backups.backup_state import BackupState
 
 

@@ -38,7 +38,7 @@ from stead.project.up import RunContext, check_can_deploy, start_generation_if_o
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, ServiceError, SteadError
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 from supervisor.model.messages.service import RestartService, StartService
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from stead.files.project_file import Project
 from steadlib.errors import ConflictError, NotFoundError
-from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.fleet.core.project_record import Deployment, FailedDeployment, Record, State
 from supervisor.model.backups.moments import describe_moment
 
 LAST_FAILED: Final = "failed"  # The name of the last failed deployment, which has no number.

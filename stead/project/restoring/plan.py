@@ -17,7 +17,7 @@ from steadlib.cli.console import say, warn
 from steadlib.errors import ConflictError
 from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import list_ranges
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 from supervisor.model.backups.moments import (
     describe_later_files,
     describe_missing_files,

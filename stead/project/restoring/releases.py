@@ -24,7 +24,7 @@ from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
 from supervisor.backups.backup_manifest import APPLICATION
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 
 
 def provide_release(hosts: Hosts, backup: Backup, release: str) -> bool:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from stead.project.hosts import Hosts
 from steadlib.errors import UnavailableError
 from supervisor.features.projects.checks import Check, CheckKind
-from supervisor.features.projects.record import Member
+from supervisor.fleet.core.project_record import Member
 
 
 def split_identities(hosts: Hosts) -> tuple[dict[str, Member], list[str]]:

@@ -22,8 +22,8 @@ from stead.project.hosts import Host, Hosts
 from stead.project.steps import removal, ring
 from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, SteadError, UnavailableError
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import select_project_services
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.ring import DepartRing
 from supervisor.model.messages.service import UnloadService
 from supervisor.model.private_network import NETWORK_SERVICE

@@ -28,8 +28,8 @@ from steadlib.cli.console import say
 from steadlib.errors import ServiceError, SteadError
 from steadlib.polling import poll_until
 from supervisor.backups.backup_manifest import StagedBackup
-from supervisor.features.projects.record import Restore
 from supervisor.features.projects.services import list_project_groups, select_project_services
+from supervisor.fleet.core.project_record import Restore
 from supervisor.model.messages.deploy import ListRollouts
 from supervisor.model.messages.service import StopService, UnloadService
 

@@ -18,7 +18,7 @@ from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
 from supervisor.base.control.messages import OperatorRole
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 from supervisor.model.lock.operator_list import matches_any
 from supervisor.model.messages.lock import GetLock, LockStatus, PinOperators
 from supervisor.model.messages.ring import ListMembers

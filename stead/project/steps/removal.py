@@ -52,8 +52,8 @@ from steadlib.errors import (
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.features.expulsion.messages import ExpelMember
-from supervisor.features.projects.record import Member, Record, RemovedHost
 from supervisor.features.projects.services import list_project_groups, select_project_services
+from supervisor.fleet.core.project_record import Member, Record, RemovedHost
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.messages.config import ChangeSecretReaders
 from supervisor.model.messages.ring import DepartRing, ListMembers

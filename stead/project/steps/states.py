@@ -18,7 +18,7 @@ from stead.project.steps import removal, settings
 from stead.project_location import PROJECT_FILE
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.base import clock
-from supervisor.features.projects.record import Deployment, FailedDeployment, Member, State
+from supervisor.fleet.core.project_record import Deployment, FailedDeployment, Member, State
 from supervisor.model.messages.deploy import GetRollout
 
 

@@ -819,7 +819,8 @@ def _restarts(service: Service, destination: RolloutTarget, spec: ServiceSpec) -
     prepared, run = service.run.prepared, service.records.current.run
     if prepared is None or destination.release not in (None, service.release):
         return True
-    if reconcile(service.spec, spec, prepared.declared_binds).action is ReconcileAction.REPLACE:
+    step = reconcile(service.spec, spec, prepared.declared_binds, service.release)
+    if step.action is ReconcileAction.REPLACE:
         return True
     try:
         document, *_ = service.host.group_configs.candidates(

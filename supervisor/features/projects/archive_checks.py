@@ -21,8 +21,8 @@ from supervisor.features.projects.copies import (
     count_restored_backup,
 )
 from supervisor.features.projects.project_checks import StoredProject
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 from supervisor.model.groups.census import ServiceFailure

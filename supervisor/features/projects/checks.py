@@ -13,8 +13,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from supervisor.features.projects.copies import FILES, DataLoss, has_copy
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.backups.backup_state import BACKUP_GRACE_S, BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.project_checks import (

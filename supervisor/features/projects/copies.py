@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from supervisor.features.projects.record import Record, Restore
+from supervisor.fleet.core.project_record import Record, Restore
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.data_loss import FILES, DataLoss
 from supervisor.model.backups.log_state import LogState

@@ -18,8 +18,8 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.local_files import is_data_dir_empty
 from steadlib.errors import FormatError
 from steadlib.files import write_atomic
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_servers
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.storage.project_paths import RECORD_FILE
 
 

@@ -19,7 +19,7 @@ from supervisor.features.projects.project_views import (
     build_view,
     view_projects,
 )
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.health.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.model.backups.backup_state import BackupState

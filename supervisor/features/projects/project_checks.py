@@ -31,8 +31,8 @@ from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOPIC
 from supervisor.features.projects.data_marks import iter_marks, suggest_remedies
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import is_service_healthy
+from supervisor.fleet.core.project_record import Record
 from supervisor.gossip.messages import MemberHealth
 from supervisor.health.symptoms.core.incidents import is_broken
 from supervisor.health.symptoms.overdue_waits import describe_service_wait

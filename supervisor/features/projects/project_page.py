@@ -11,9 +11,9 @@ from supervisor.features.metrics import graphs
 from supervisor.features.projects.checks import VERDICTS, group_by_cause, judge_project
 from supervisor.features.projects.core import verdict
 from supervisor.features.projects.project_views import view_projects
-from supervisor.features.projects.record import State
 from supervisor.features.projects.services import list_possible_services
 from supervisor.features.web_base.context import PageContext
+from supervisor.fleet.core.project_record import State
 from supervisor.health.symptoms.ring_symptoms import list_symptoms, read_published_symptoms
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.messages.deploy import GetRollout, RolloutState, RolloutStatus

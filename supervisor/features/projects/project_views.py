@@ -24,8 +24,8 @@ from supervisor.features.projects.copies import Copy, estimate_losses
 from supervisor.features.projects.core.verdict import ProjectView
 from supervisor.features.projects.messages import ArchiverView
 from supervisor.features.projects.project_checks import StoredProject, load_projects
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
+from supervisor.fleet.core.project_record import Record
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.groups.census import GroupMember

@@ -10,7 +10,7 @@ from supervisor.features.doctor.capabilities.probes import find_firewall
 from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.project_checks import StoredProject, check_projects, load_projects
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.fleet.former_projects import list_backup_services, note_conversion
 from supervisor.gossip.membership.members import RingMember
 from supervisor.gossip.messages import MemberHealth

@@ -117,18 +117,19 @@ def append(
     if changed_keys is None or changed_keys:
         if new.command is not Command.UP:
             aspects.add(Aspect.VARIABLES)
-            names = _shorten(changed_keys or ())
+            names = shorten_names(changed_keys or ())
         elif not aspects:  # A deployment changes only the keys that Stead derives.
             aspects.add(Aspect.SETTINGS)
     if not aspects:
-        return tuple(history)
+        last = replace(states[-1], digests=new.digests)  # An imported state has none yet.
+        return tuple(last if entry is states[-1] else entry for entry in history)
     ordered = tuple(aspect for aspect in Aspect if aspect in aspects)
     new = replace(new, number=states[-1].number + 1, aspects=ordered, variables=names)
     return _trim([*history, new])
 
 
 def _compare(old: Entry, new: Entry) -> set[Aspect]:
-    aspects = {aspect for aspect, text in new.digests.items() if old.digests.get(aspect) != text}
+    aspects = {aspect for aspect, text in old.digests.items() if new.digests.get(aspect) != text}
     if old.release != new.release:
         aspects.add(Aspect.CODE)
     if old.generation != new.generation:
@@ -136,7 +137,7 @@ def _compare(old: Entry, new: Entry) -> set[Aspect]:
     return aspects
 
 
-def _shorten(names: Sequence[str]) -> tuple[str, ...]:
+def shorten_names(names: Sequence[str]) -> tuple[str, ...]:
     shown = tuple(name[:NAME_LENGTH_MAX] for name in names[:NAMES_MAX])
     return (*shown, f"{len(names) - NAMES_MAX} more") if len(names) > NAMES_MAX else shown
 

@@ -17,6 +17,7 @@ import dataclasses
 
 from msgspec import Struct
 
+from hart.ident import Ident
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.document import Content
 from supervisor.model.spec.spec import ServiceSpec
@@ -87,8 +88,15 @@ def has_settings(current: ServiceSpec, wanted: ServiceSpec) -> bool:
     return current == dataclasses.replace(wanted, desired=current.desired, other=current.other)
 
 
-def with_declared_address(current: ServiceSpec, wanted: ServiceSpec) -> ServiceSpec:
-    """Return a spec that was loaded by hand with the one field that only the fleet can set."""
+def prepare_adoption(
+    current: ServiceSpec, wanted: ServiceSpec, release: Ident | None
+) -> ServiceSpec:
+    """Return a spec that was loaded by hand with the declared fields that change no process.
+
+    These are an ident that names the running `release`, and the field that only the fleet can set.
+    """
+    if wanted.ident == release:
+        current = dataclasses.replace(current, ident=wanted.ident)
     if current.private_network is not None:
         return current
     return dataclasses.replace(current, private_network=wanted.private_network)

@@ -513,12 +513,13 @@ def reconcile(
     running: ServiceSpec | None,
     on_disk: ServiceSpec | None,
     declared_binds: Collection[str] | None = None,
+    release: Ident | None = None,
 ) -> ReconcileStep:
     """Return the action that brings a service to its desired state.
 
     `running` is the spec in use, or None if the service is not loaded. `on_disk` is the desired
     spec. `declared_binds` names the binds of the running release, if known. A change to any other
-    bind needs no restart.
+    bind needs no restart. Nor does an ident that names exactly the running `release`.
     """
     is_up = running is not None and running.should_run
     if on_disk is None:
@@ -547,6 +548,8 @@ def reconcile(
         select_binds(running, declared_binds).binds == select_binds(on_disk, declared_binds).binds
     ):
         changed = [name for name in changed if name != "binds"]
+    if on_disk.ident == release:
+        changed = [name for name in changed if name != "ident"]
     if NO_RESTART_FIELDS.issuperset(changed):
         return ReconcileStep(ReconcileAction.ADOPT_SPEC, reason)
     return ReconcileStep(ReconcileAction.REPLACE, reason)

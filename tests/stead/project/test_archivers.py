@@ -12,7 +12,7 @@ from stead.project.steps.archivers import choose_copy_host
 from stead.project.steps.backups import choose_schedule
 from stead.project.steps.claims import reject_archiver_clash
 from steadlib.errors import ConflictError
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 
 
 def make_host(name, reply):

@@ -3,7 +3,7 @@
 import pytest
 
 from stead.clones import compare_commits, replaces_newer_commit, run_git
-from supervisor.features.projects.record import Deployment
+from supervisor.fleet.core.project_record import Deployment
 
 
 @pytest.fixture

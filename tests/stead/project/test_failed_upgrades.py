@@ -15,7 +15,7 @@ from stead.project import up
 from stead.project.bundles import programs
 from stead.targets.ssh import apply
 from steadlib.errors import BuildError, UnavailableError
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from tests.support.projects.fake_agent import FakeAgent
 from tests.support.projects.fake_deployments import FIRST, SECOND, deploy, ring
 

@@ -14,7 +14,7 @@ from stead.files.project_file import Project
 from stead.project import history
 from steadlib.errors import ConflictError, NotFoundError
 from steadlib.messages import to_plain
-from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.fleet.core.project_record import Deployment, FailedDeployment, Record, State
 
 PROJECT = Project(name="shop", database="postgresql")
 FIRST_STATE = State(

@@ -16,7 +16,7 @@ from stead.project.steps.application import require_supported_settings
 from stead.project.stored_options import format_options
 from steadlib.errors import ConflictError, FormatError
 from steadlib.messages import to_plain
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.service_status import ServiceRow
 from tests.support.project_options import build_options, change_spec
 

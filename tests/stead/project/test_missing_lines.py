@@ -10,7 +10,7 @@ from stead.hosts.protocol import ABILITIES
 from stead.project.hosts import Hosts
 from stead.project.steps import missing_lines
 from steadlib.errors import ErrorCode
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.service_status import ProcessRow
 from tests.support.errors import raises_error
 from tests.support.projects.fake_agent import FakeAgent, build_default

@@ -10,7 +10,7 @@ from stead.hosts.protocol import ABILITIES
 from stead.project.hosts import Host
 from stead.project.steps import operators
 from steadlib.errors import DeniedError
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.lock import GetLock, LockStatus
 from supervisor.model.messages.ring import ListMembers
 from tests.support.errors import raises_error

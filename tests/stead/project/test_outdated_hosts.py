@@ -14,7 +14,7 @@ from stead.files.project_directory import find_project
 from stead.project.commit import describe_working_tree
 from stead.project.steps import states
 from steadlib.errors import ConflictError
-from supervisor.features.projects.record import Member, Record, State
+from supervisor.fleet.core.project_record import Member, Record, State
 
 pytestmark = pytest.mark.slow
 

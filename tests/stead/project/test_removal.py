@@ -12,7 +12,7 @@ from stead.project.hosts import Host, Hosts
 from steadlib.errors import ConflictError, DeniedError, NotFoundError
 from steadlib.messages import to_plain
 from supervisor.features.expulsion.messages import ExpelMember, MemberExpelled
-from supervisor.features.projects.record import Member, Record
+from supervisor.fleet.core.project_record import Member, Record
 from tests.support.errors import raises_error
 from tests.support.projects.fake_agent import FakeAgent, build_default
 from tests.support.projects.fake_deployments import FIRST, PROJECT, deploy, ring

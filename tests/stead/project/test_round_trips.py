@@ -19,7 +19,7 @@ from stead.project.hosts import Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base.control.client import error_to_wire
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from tests.support.projects.fake_agent import FakeAgent
 from tests.support.projects.fake_deployments import FIRST, SECOND, deploy, ring
 from tests.support.projects.round_trips import ROLLOUTS

@@ -5,7 +5,7 @@ import pytest
 from stead.project import site_rules
 from stead.project.desired_state import repeats_jobs
 from steadlib.errors import FormatError
-from supervisor.features.projects.record import Member, Record
+from supervisor.fleet.core.project_record import Member, Record
 from supervisor.model.reverse_proxy import SiteResponse
 from supervisor.model.site_access import NO_PASSWORD_YET, PASSWORD_KEY
 from tests.support.project_options import build_options, change_spec

@@ -18,7 +18,7 @@ from supervisor.backups.log_catalog import LogEntry, LogRange
 from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.restore_choice import Goal, Source
 from supervisor.backups.snapshots import LaterBackup, Snapshot
-from supervisor.features.projects.record import Restore
+from supervisor.fleet.core.project_record import Restore
 from supervisor.model.backups.generations import format_generation
 from supervisor.model.backups.moments import LATEST
 from tests.support.explanations import raises_explained

@@ -6,7 +6,7 @@ import json
 
 from steadlib.messages import to_plain
 from supervisor.base import clock
-from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.fleet.core.project_record import Deployment, FailedDeployment, Record, State
 from supervisor.model.backups.backup_state import BackupState
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups.log_catalog import LogEntry
 from supervisor.backups.restore_choice import Choice, Goal, Source
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.backups.moments import LATEST
 from tests.support.projects.recovery_model import (
     HOSTS,

@@ -23,7 +23,7 @@ from stead.project.hosts import Host, Hosts
 from stead.project.snapshot import Snapshots
 from steadlib.errors import ServiceError
 from supervisor.features.private_network.rules import Link, TunnelStatus, read_private_network
-from supervisor.features.projects.record import Member, Record
+from supervisor.fleet.core.project_record import Member, Record
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.messages import config, service
 from supervisor.model.messages.lock import GetLock, LockStatus

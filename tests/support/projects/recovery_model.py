@@ -23,7 +23,7 @@ from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadErr
 from supervisor.backups import restore_choice
 from supervisor.backups.retention import choose_expired, find_last_passed
 from supervisor.backups.snapshots import Snapshot
-from supervisor.features.projects.record import (
+from supervisor.fleet.core.project_record import (
     Deployment,
     Member,
     Record,

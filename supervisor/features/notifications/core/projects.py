@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from supervisor.features.notifications.core.events import Event
 from supervisor.features.projects.checks import adapt_command
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_services
+from supervisor.fleet.core.project_record import Record
 
 
 def add_project_details(

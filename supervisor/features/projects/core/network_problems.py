@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from supervisor.features.private_network.rules import LinkFault, describe_link
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.groups.exposure import Rejection
 from supervisor.model.spec.spec import ServiceSpec

@@ -13,8 +13,8 @@ from supervisor.features.projects import checks
 from supervisor.features.projects.checks import Check, CheckKind, adapt_command
 from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
-from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import list_possible_services
+from supervisor.fleet.core.project_record import Record
 from supervisor.health.symptoms.core.crash_and_error_rules import (
     CRASHES_TOPIC,
     PORT_TOPIC,

@@ -13,7 +13,7 @@ from stead.project.backups.cutover_rules import (
     decide_as_coordinator,
     undo_own_writes,
 )
-from supervisor.features.projects.record import Restore
+from supervisor.fleet.core.project_record import Restore
 
 
 @pytest.mark.parametrize(

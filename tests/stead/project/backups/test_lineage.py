@@ -24,7 +24,7 @@ from supervisor.backups.newest_backup import (
 )
 from supervisor.backups.retention import choose_expired
 from supervisor.backups.snapshots import Snapshot
-from supervisor.features.projects.record import (
+from supervisor.fleet.core.project_record import (
     Deployment,
     Member,
     Record,

@@ -7,7 +7,7 @@ from stead.files.project_file import Project
 from stead.hosts import restore_time
 from stead.project.restoring import moments
 from steadlib.errors import ConflictError, NotFoundError, UsageError
-from supervisor.features.projects.record import Deployment, FailedDeployment, Record, State
+from supervisor.fleet.core.project_record import Deployment, FailedDeployment, Record, State
 
 NOW = 1_800_000_000.5
 

@@ -5,7 +5,7 @@ import pytest
 from supervisor.features.notifications.core.events import Event, EventKind
 from supervisor.features.notifications.core.projects import add_project_details
 from supervisor.features.notifications.message import describe_event
-from supervisor.features.projects.record import Deployment, Record
+from supervisor.fleet.core.project_record import Deployment, Record
 
 OLD = Deployment(release="shop/shop-staging/1/20260101000000", by="ann", commit="a" * 40)
 NEW = Deployment(release="shop/shop-staging/1/20260102000000", by="bob", commit="b" * 40)

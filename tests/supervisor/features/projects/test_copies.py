@@ -19,7 +19,7 @@ from supervisor.features.projects.copies import (
     count_restored_backup,
     estimate_losses,
 )
-from supervisor.features.projects.record import Member, Record, Restore
+from supervisor.fleet.core.project_record import Member, Record, Restore
 from supervisor.model.backups.backup_state import DAY_S, BackupState
 from supervisor.model.backups.log_state import LogState
 from supervisor.model.verdict import Level

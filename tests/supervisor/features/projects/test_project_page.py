@@ -14,8 +14,8 @@ from supervisor.features.metrics.core.graph import locate_times
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.projects import project_page
 from supervisor.features.projects.project_page import can_roll_back
-from supervisor.features.projects.record import Deployment, State
 from supervisor.features.web_ui import session
+from supervisor.fleet.core.project_record import Deployment, State
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.messages.deploy import RolloutState
 from supervisor.model.symptom import IncidentKind, Symptom

@@ -7,7 +7,7 @@ import pytest
 from stead.clones import replaces_newer_commit
 from steadlib.messages import to_plain
 from steadlib.schedules.schedule import Schedule
-from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.fleet.core.project_record import Deployment, Member, Record
 from supervisor.model.backups.backup_state import DAY_S, BackupState
 
 

@@ -31,7 +31,7 @@ from supervisor.features.projects.project_checks import (
     ISOLATION_TOPIC,
     check_protection,
 )
-from supervisor.features.projects.record import Record
+from supervisor.fleet.core.project_record import Record
 from supervisor.health.symptoms.core import symptom_encoding
 from supervisor.health.symptoms.symptom_watch import SymptomWatch
 from supervisor.holder import sock_diag

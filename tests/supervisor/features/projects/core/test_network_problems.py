@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from supervisor.features.private_network.rules import Link, LinkFault
 from supervisor.features.projects.core import network_problems
-from supervisor.features.projects.record import Member, Record
+from supervisor.fleet.core.project_record import Member, Record
 from supervisor.model.groups.exposure import Rejection
 from supervisor.model.spec.format import read_spec
 from supervisor.model.verdict import Level

@@ -14,7 +14,7 @@ from supervisor.features.notifications.core.alerts import update_alerts
 from supervisor.features.notifications.core.incident_rules import DEFAULT_RULES, Silence
 from supervisor.features.projects.checks import group_by_cause, judge_project
 from supervisor.features.projects.core.verdict import ProjectView, link_causes, list_checks
-from supervisor.features.projects.record import Deployment, Member, Record
+from supervisor.fleet.core.project_record import Deployment, Member, Record
 from supervisor.health.symptoms.core import symptom_encoding
 from supervisor.health.symptoms.core.incidents import update_incidents
 from supervisor.model.backups.backup_state import BackupState

@@ -1,0 +1,114 @@
+"""Convert a project that Stead 0.5.0 has deployed, before its first deployment by this version.
+
+The hosts adopt the running services in one revision, which stead/plan/conversion.py declares. The
+deployment then continues as usual, and ends the old backups (see stead/plan/project_handover.py).
+Repeating an interrupted command resumes either part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from hart.ident import Ident
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.postgresql_variant import parse_plan_name
+from stead.apply.packages import converted_servers
+from stead.apply.packages.build_machines import HostStore
+from stead.apply.packages.source_hash import read_sources
+from stead.apply.service_adoption import ADOPTION_WAIT_S, align_secrets
+from stead.apply.target import Target
+from stead.files.plan_source import parse_plan
+from stead.files.project_file import Project
+from stead.hosts.operations import ListIncludedPackages
+from stead.missing_lines import refuse_missing_lines
+from stead.plan.build_records import DeployerKey, Records
+from stead.plan.conversion import Conversion, pick_newest_report
+from stead.plan.isolation_defaults import find_isolation_lines
+from stead.plan.ring_state import RingState
+from steadlib.cli.console import say
+from steadlib.errors import ConflictError
+from supervisor.fleet.conversion_messages import ReadRecordedProject, RecordedProject
+from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.recorded_history import find_newest_checkout
+from supervisor.fleet.messages import AwaitFleet, PublishFleet
+
+
+def convert_if_needed(
+    project: Project, target: Target, state: RingState, *, may_lose_data: bool
+) -> RingState:
+    """Give a project its first revision if it has none, and return the ring's state afterwards."""
+    if state.fleet.revision or project.service in state.list_foreign_services():
+        return state  # The plan names another owner.
+    assert target.logins is not None
+    ring, fleet = target.ring, target.machines.fleet
+    if _fetch_reports(project, target):
+        target.logins.lock_hosts_again()  # This waits for any command of Stead 0.5.0.
+        state = ring.fetch_state()
+    elif state.get_group(project.group).members:
+        cause = "already runs on these hosts, but was not deployed from this project"
+        raise ConflictError(project.service, cause, next=f"set another name in {fleet.source}")
+    else:
+        return state
+    reports = _fetch_reports(project, target)
+    conversion = Conversion(fleet, state, reports)
+    conversion.check(may_lose_data=may_lose_data)
+    refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
+    declaration = conversion.declare(_record_builds(project, target, conversion, reports))
+    say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
+    align_secrets(ring, conversion.list_shared_passwords(), state)
+    request = PublishFleet(
+        declaration=declaration,
+        expected_revision=0,
+        summary=f"convert {project.service}",
+        checkout=find_newest_checkout(conversion.record),
+        groups={},
+        earlier_entries=pick_newest_report(reports).entries,
+    )
+    ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
+    return ring.fetch_state()
+
+
+def _fetch_reports(project: Project, target: Target) -> dict[str, RecordedProject]:
+    member_ids = list(target.setup.member_ids.values())
+    replies = target.ring.send_to_each(member_ids, ReadRecordedProject(service=project.service))
+    return {key: reply for key, reply in zip(member_ids, replies, strict=True) if reply is not None}
+
+
+def _record_builds(
+    project: Project, target: Target, conversion: Conversion, reports: Mapping[str, RecordedProject]
+) -> Records:
+    """Return a build for each stored release, and the keys that have signed them."""
+    texts = {name: text for report in reports.values() for name, text in report.keys.items()}
+    owners = {name: owner for name, owner in conversion.record.deployers.items() if name in texts}
+    builds: list[Build] = []
+    for release in conversion.list_releases():
+        signers = set(owners)  # If a depot has the archives, any deployer may have signed them.
+        if archives := target.machines.find_copy(release, []):
+            signers &= {artifact.key for artifact in archives.artifacts}
+        build = Build(sources="", release=release, keys=tuple(sorted(signers)))
+        builds += list(_identify_server(project, target, build)) or [build]
+    needed = sorted({name for build in builds for name in build.keys})
+    keys = {name: DeployerKey(texts[name], owners[name]) for name in needed}
+    return Records(builds=tuple(builds), keys=keys)
+
+
+def _identify_server(project: Project, target: Target, build: Build) -> Iterator[Build]:
+    """Yield a server's build under each plan that it fulfills, so that it is not built again."""
+    store, fleet = target.machines.own_depot, target.machines.fleet
+    assert isinstance(store, HostStore)
+    name = Ident.parse(build.release).name
+    if name == project.name or name not in BACKING_SERVICES:
+        return
+    if (host := store.find_installation(build.release)) is None:
+        return
+    package, *_ = host.call(ListIncludedPackages([build.release]))
+    plan_names = [converted_servers.choose_plan(package) or name]
+    if (variant := parse_plan_name(plan_names[0])) and variant.satisfies(project.postgresql):
+        plan_names.append(replace(project.postgresql, version=variant.version).plan_name)
+    for plan_name in dict.fromkeys(plan_names):
+        plan = parse_plan(plan_name, fleet.directory, fleet.source)
+        sources = read_sources(plan, fleet.origin, package.target, ())
+        local_hash = "" if package.has_older_plan else sources.local_hash
+        yield replace(build, sources=sources.key, local_hash=local_hash)

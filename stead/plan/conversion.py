@@ -1,0 +1,240 @@
+"""Declare a project that Stead 0.5.0 has deployed, exactly as it runs. This is a pure function.
+
+That declaration becomes the project's first revision, which changes no process. It takes nothing
+from stead.toml, so the file follows as an ordinary change, with its guards and its rollback.
+
+- Each service names its running release, and all stored releases become recorded builds.
+- The keys that Stead has derived become the file's. All other keys stay the user's variables.
+
+`reports` has what each reachable host says about the project, by member ID.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from hart.config.layers import get_path
+from hart.config.secret_reference import references
+from hart.ident import Ident
+from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
+from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.server_login import TABLE
+from stead.files.fleet_file import FleetFile, SecretKey
+from stead.files.project_translation import WEB_ROLE, get_server_role
+from stead.hosts.login import Login
+from stead.plan.build_records import Records
+from stead.plan.configuration import build_reference, read_config
+from stead.plan.declaration import name_selector
+from stead.plan.implied.inputs import KeyPath
+from stead.plan.ring_state import RingState
+from steadlib.errors import ConflictError, UnavailableError
+from supervisor.fleet.conversion_messages import RecordedProject
+from supervisor.fleet.core.declaration import (
+    ConfigScope,
+    Declaration,
+    DeclaredBackups,
+    DeclaredData,
+    DeclaredHost,
+    DeclaredService,
+    DeclaredSite,
+    Protection,
+    parse_spec,
+)
+from supervisor.fleet.core.owners import format_command, name_application
+from supervisor.fleet.core.project_record import Record, pick_newest_record
+from supervisor.model.groups.web_table import WEB_KEY
+from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
+from supervisor.model.spec.spec import ServiceSpec
+
+URL_KEY: Final = "env.DATABASE_URL"
+SERVER_PATHS: Final = (
+    ("clients",),
+    *((server.listen_key,) for server in BACKING_SERVICES.values()),
+    *((TABLE, key) for key in ("user", "database", "login", "literal")),
+)
+
+
+def pick_newest_report(reports: Mapping[str, RecordedProject]) -> RecordedProject:
+    record = pick_newest_record([report.record for report in reports.values()])
+    return next(report for report in reports.values() if report.record is record)
+
+
+class Conversion:
+    """The conversion of the project that `fleet` translates."""
+
+    def __init__(
+        self, fleet: FleetFile, state: RingState, reports: Mapping[str, RecordedProject]
+    ) -> None:
+        self._fleet, self._state = fleet, state
+        self._application = name_application(fleet.owner)
+        self.record: Record = pick_newest_report(reports).record
+        members = (member for member in self.record.hosts.values() if not member.departed)
+        self._entries = {item.member_id: Login.parse(item.login).to_entry() for item in members}
+        self._reports = {key: item for key, item in reports.items() if key in self._entries}
+
+    # --- Refusals
+
+    def check(self, *, may_lose_data: bool) -> None:
+        """Raise an error if the project cannot be converted without a loss."""
+        record, up = self.record, format_command(self._fleet.owner, "up")
+        if command := record.unfinished_restore or record.restoring:
+            cause = "has an unfinished restore, which only Stead 0.5.0 can finish"
+            raise ConflictError(self._application, cause, next=f"with that version, run {command}")
+        for member_id, entry in self._entries.items():
+            if self._state.is_reachable(member_id) and member_id not in self._reports:
+                cause = f"still runs {self._application}, and is needed to convert it"
+                advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
+                raise ConflictError(entry, cause, next=advice)
+        data_host = record.hosts.get(record.data_host)
+        if data_host and data_host.member_id not in self._reports and not may_lose_data:
+            restore = format_command(self._fleet.owner, "restore")
+            raise UnavailableError(
+                data_host.login,
+                f"has the data of {self._application}, but cannot be reached",
+                next=f"start it and list it in {self._fleet.source}; or, if it is lost: {restore}",
+            )
+
+    # --- Services
+
+    def list_specs(self) -> dict[str, ServiceSpec]:
+        """Return the spec of each loaded service. Raise ConflictError if its hosts disagree."""
+        specs: dict[str, ServiceSpec] = {}
+        for member_id, report in sorted(self._reports.items()):
+            for name, text in report.specs.items():
+                spec = dataclasses.replace(parse_spec(text), other={})
+                if release := self._state.get_group(spec.service_group).good_release:
+                    spec = dataclasses.replace(spec, ident=Ident.parse(release))
+                if specs.setdefault(name, spec) != spec:
+                    raise ConflictError(
+                        f"service {name}",
+                        f"has other settings on {self._entries[member_id]} than on another host",
+                        next="compare them with stead --on HOST export, and make them equal",
+                    )
+        return specs
+
+    def list_releases(self) -> list[str]:
+        """Return the releases that run, and then the earlier ones, newest first."""
+        running = (str(spec.ident) for spec in self.list_specs().values() if spec.ident.is_full)
+        earlier = (deployment.release for deployment in reversed(self.record.deployments))
+        return list(dict.fromkeys([*running, *earlier]))
+
+    def _get_role(self, service: str) -> str:
+        kind = service.removeprefix(f"{self._application}-")
+        return get_server_role(kind) if kind in BACKING_SERVICES else WEB_ROLE
+
+    def _list_roles(self, member_id: str) -> tuple[str, ...]:
+        loaded = self._reports[member_id].specs if member_id in self._reports else {}
+        return tuple(dict.fromkeys([WEB_ROLE, *map(self._get_role, sorted(loaded))]))
+
+    # --- The keys that Stead has derived
+
+    def list_shared_passwords(self) -> Iterator[tuple[SecretKey, SecretKey]]:
+        """Yield the application's and the server's key of each generated database password."""
+        for kind, server in BACKING_SERVICES.items():
+            keys = (
+                SecretKey(f"{self._application}.default", f"{kind}.password", roles=()),
+                SecretKey(f"{self._application}-{kind}.default", server.password_key, roles=()),
+            )
+            if server.password_key and all(map(self._is_first_version, keys)):
+                yield keys
+
+    def _is_first_version(self, key: SecretKey) -> bool:
+        """Return whether a key has the value that Stead has stored. A user's has a later version."""
+        config = read_config(self._state.get_group(key.group))
+        return bool(get_path(config, key.key.split(".")) == build_reference(key))
+
+    def _build_scope(self, service: str) -> ConfigScope:
+        group = f"{service}.default"
+        config = read_config(self._state.get_group(group))
+        passwords = (key for keys in self.list_shared_passwords() for key in keys)
+        secret_keys = {key.key for key in passwords if key.group == group}
+        paths: list[KeyPath] = list(SERVER_PATHS)
+        if service == self._application:
+            paths = list(self._list_application_paths(config))
+            if any(report.has_generated_url for report in self._reports.values()):
+                secret_keys.add(URL_KEY)
+        stored = (path for path in set(paths) if get_path(config, path) is not None)
+        return ConfigScope(
+            secret_keys=tuple(sorted(secret_keys)),
+            implied_keys=tuple(sorted(set(stored).difference(references(config)))),
+        )
+
+    def _list_application_paths(self, config: Mapping[str, object]) -> Iterator[KeyPath]:
+        yield WEB_KEY, "domains"
+        if config.get("host") == "127.0.0.1" and self._read_domains():
+            yield ("host",)
+        for name in ALLOWED_HOSTS_VARIABLES:
+            if get_path(config, ("env", name)) == format_allowed_hosts(self._read_domains()):
+                yield "env", name
+
+    def _read_domains(self) -> tuple[str, ...]:
+        config = read_config(self._state.get_group(f"{self._application}.default"))
+        return tuple(get_path(config, (WEB_KEY, "domains")) or ())
+
+    # --- The declaration
+
+    def declare(self, records: Records) -> Declaration:
+        specs, record = self.list_specs(), self.record
+        services = {
+            name: DeclaredService(spec.render(), (self._get_role(name),))
+            for name, spec in sorted(specs.items())
+        }
+        departed = (member.member_id for member in record.hosts.values() if member.departed)
+        declaration = Declaration(
+            owner=self._fleet.owner,
+            may_skip_turns=True,
+            selector=name_selector(self._fleet),
+            services=services,
+            hosts={
+                entry: DeclaredHost(self._list_roles(member_id), member_id)
+                for member_id, entry in self._entries.items()
+            },
+            origin_keys=tuple(key.text for key in records.keys.values()),
+            deployers={name: key.owner for name, key in records.keys.items()},
+            builds=records.builds,
+            protection=self._build_protection(specs),
+            # The project's own job continues until the file's backups have passed a test.
+            backups=DeclaredBackups(is_declined=True),
+            checks_from_outside=record.checks_from_outside,
+            config_scopes={f"{name}.default": self._build_scope(name) for name in services},
+            reader_roles={f"{name}.default": item.roles for name, item in services.items()},
+            former_hosts=tuple(sorted(filter(None, {*departed, *record.hosts_to_expel}))),
+        )
+        if self._application not in specs:  # `stead down` has unloaded it.
+            return declaration
+        return replace(declaration, sites=self._build_sites(), data=self._build_data())
+
+    def _build_protection(self, specs: Mapping[str, ServiceSpec]) -> Protection:
+        is_isolated = all(spec.isolate for spec in specs.values())
+        if self._application not in specs:
+            is_isolated = is_isolated and "--isolate" in self.record.options
+        linked = self._state.get_group(f"{NETWORK_SERVICE}.default").members
+        return Protection(
+            is_default=is_isolated,
+            isolate=is_isolated,
+            private_network=self._entries.keys() <= set(linked),
+        )
+
+    def _build_sites(self) -> dict[str, DeclaredSite]:
+        rules = get_rules(read_config(self._state.get_group(PROXY_GROUP)), self._application)
+        site = DeclaredSite(
+            domains=self._read_domains(),
+            is_restricted=bool(rules.get(PASSWORD_KEY) or rules.get(NETWORKS_KEY)),
+            has_password=bool(rules.get(PASSWORD_KEY)),
+            allowed_networks=tuple(rules.get(NETWORKS_KEY) or ()),
+        )
+        return {self._application: site} if site.domains else {}
+
+    def _build_data(self) -> dict[str, DeclaredData]:
+        """Let each host keep its files. The record lacks `separate-data`, so the file decides."""
+        is_disposable = self.record.has_disposable_data
+        is_separate = len(self._entries) > 1 and not is_disposable
+        return {
+            self._application: DeclaredData(is_disposable=is_disposable, is_separate=is_separate)
+        }
