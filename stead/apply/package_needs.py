@@ -8,6 +8,7 @@ it, keeps them, so only a new release has to be read.
 from __future__ import annotations
 
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import get_server_kind
 from hart.runtime.redis_durability import REDIS
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
@@ -47,7 +48,7 @@ def fetch_needs(
 
 def _may_imply_settings(fleet: FleetFile, layout: Layout) -> bool:
     services = fleet.services.values()
-    binds = {bind.name for service in services for bind in service.spec.binds}
+    binds = {get_server_kind(bind.name) for service in services for bind in service.spec.binds}
     return (
         layout.protection.isolate
         or any(service.spec.isolate for service in services)

@@ -131,12 +131,12 @@ def choose_versions(fleet: FleetWithBackups, state: RingState) -> FleetWithBacku
         predict_release,  # This loads much of the builder.
     )
 
-    asked_versions = {
-        name: read_declared_variant(prediction.settings.defaults).version
+    asked_variants = {
+        name: read_declared_variant(prediction.settings.defaults)
         for name in clients
         if (prediction := predict_release(fleet.plans[name], fleet.origin)) is not None
     }
-    return choose_plans(fleet, state, asked_versions)
+    return choose_plans(fleet, state, asked_variants)
 
 
 def find_releases(

@@ -57,7 +57,8 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
             group = str(self.services[name].spec.service_group)
             values = {group: backup.group.secrets, SECRETS_GROUP: backup.group.alerts}
             for key in self.secrets[secret].keys if secret in self.secrets else ():
-                if key.key in values.get(key.group, {}):
+                is_unrelated = str(key) in self.secrets[secret].overwritten
+                if key.key in values.get(key.group, {}) and not is_unrelated:
                     return values[key.group][key.key]
         return None
 

@@ -164,6 +164,7 @@ class SecretEntry(Struct, frozen=True, kw_only=True):
     keys: tuple[SecretKey, ...]
     is_generated: bool = False
     is_for_backups: bool = False  # Its value belongs to one key or location, which its key names.
+    overwritten: tuple[str, ...] = ()  # The keys, as GROUP:KEY, whose present value is unrelated.
 
 
 class FleetFile(Struct, frozen=True, kw_only=True):

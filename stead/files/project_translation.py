@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from hart.runtime.database_url import URL_BIND
 from stead.environments import PRODUCTION
 from stead.files.fleet_file import FleetFile, parse_fleet_file
 from stead.files.project_file import SERVICE_SETTINGS, Project
@@ -134,9 +135,7 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
         {
             "plan": ".",
             "roles": [WEB_ROLE],
-            "binds": [
-                f"{kind}:{name_server(project, kind)}.default" for kind in circumstances.binds
-            ],
+            "binds": _list_binds(project, circumstances),
             "domains": list(project.domains),
             "canonical-domain": project.canonical_domain,
             "allow-from": list(project.allowed_networks),
@@ -159,6 +158,13 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
             **service_settings,
         }
     )
+
+
+def _list_binds(project: Project, circumstances: Circumstances) -> list[str]:
+    kinds = {kind: kind for kind in circumstances.binds}  # By the name of the bind.
+    if project.database and project.database not in kinds:
+        kinds[URL_BIND] = project.database
+    return [f"{name}:{name_server(project, kind)}.default" for name, kind in kinds.items()]
 
 
 def _build_policy(project: Project) -> dict[str, Any]:

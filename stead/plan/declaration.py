@@ -16,7 +16,7 @@ from stead.plan.build_records import NO_RECORDS, Records
 from stead.plan.configuration import build_scopes
 from stead.plan.host_setup import HostSetup
 from stead.plan.placement import Layout, build_layout, list_pinned
-from stead.plan.postgresql_versions import find_upgrade
+from stead.plan.postgresql_versions import find_former_version, find_upgrade
 from stead.plan.present_secret_versions import declare_versions
 from stead.plan.ring_state import RingState
 from stead.plan.shared_data import choose_share
@@ -185,6 +185,7 @@ def build_data(fleet: FleetWithBackups, state: RingState) -> dict[str, DeclaredD
             share=choose_share(fleet, name),
             source=source,
             upgrade_to=find_upgrade(fleet, state, name),
+            revert_to=find_former_version(fleet, state, name),
             role_keys=_list_receiving_keys(fleet, state, name, sources[name]),
             former_names=tuple(
                 item for item in names if item.until or item.name not in (name, source)

@@ -6,6 +6,8 @@
   rules in supervisor/fleet/core/data_start_rules.py.
 - The *classic* plan, plans/postgresql, has version 15 and its own backup job. It stays in use for
   the servers that have that version, or that configure that job.
+- A project's server also gets the extensions that its application asks for, and keeps those that it
+  has. From version 17 on, it can be downgraded, and is converted back if its change fails.
 
 A *plan* is a build recipe, and its name gives the *variant*: `postgresql@17+vector` has version 17
 and the extension pgvector. `fleet.saved` has the newest backup of a service that the ring has lost.
@@ -13,7 +15,7 @@ and the extension pgvector. `fleet.saved` has the newest backup of a service tha
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -27,6 +29,7 @@ from hart.runtime.postgresql_variant import (
     POSTGRESQL,
     Variant,
     parse_plan_name,
+    require_supported,
 )
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
@@ -34,8 +37,12 @@ from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.owners import FLEET_FILE
 
+UPGRADE_ACTION: Final = "upgrade"
 CLASSIC_VERSION: Final = 15
+# The pg_restore of older versions cannot load the dumps of their successors.
+OLDEST_DOWNGRADE_TARGET: Final = 17
 
 
 def _read_variant(fleet: FleetFile, name: str) -> Variant | None:
@@ -87,27 +94,47 @@ def list_new_clients(fleet: FleetFile, state: RingState) -> list[str]:
 
 
 def choose_plans(
-    fleet: FleetWithBackups, state: RingState, asked_versions: Mapping[str, int] | None = None
+    fleet: FleetWithBackups, state: RingState, asked_variants: Mapping[str, Variant] | None = None
 ) -> FleetWithBackups:
     """Return the file with a version in the name of each PostgreSQL plan but the classic one.
 
-    `asked_versions` has the version that each client declares.
+    `asked_variants` has the variant that each client declares.
     """
     plans = dict(fleet.plans)
     for name, plan in fleet.plans.items():
         variant = _read_variant(fleet, name)
-        if variant is not None and not variant.version:
-            group = str(fleet.services[name].spec.service_group)
-            asked = (
-                version
-                for client, version in (asked_versions or {}).items()
-                if any(bind.group == group for bind in fleet.services[client].spec.binds)
-            )
-            version = _choose_version(fleet, state, name, max(asked, default=0))
-            variant = replace(variant, version=version)
-            if variant != Variant(CLASSIC_VERSION):
-                plans[name] = replace(plan, text=variant.plan_name)
+        if variant is None:
+            continue
+        group = str(fleet.services[name].spec.service_group)
+        asked = [
+            asked_variant
+            for client, asked_variant in (asked_variants or {}).items()
+            if any(bind.group == group for bind in fleet.services[client].spec.binds)
+        ]
+        if fleet.owner != FLEET_FILE:
+            variant = _add_extensions(variant, state, name, asked)
+        latest = max((item.version for item in asked), default=0)
+        version = variant.version or _choose_version(fleet, state, name, latest)
+        chosen = replace(variant, version=version)
+        if chosen != Variant(CLASSIC_VERSION) or fleet.owner != FLEET_FILE:
+            plans[name] = replace(plan, text=chosen.plan_name)
     return replace(fleet, plans=plans)
+
+
+def _add_extensions(
+    variant: Variant, state: RingState, name: str, asked: Sequence[Variant]
+) -> Variant:
+    """Add the extensions that clients ask for, and those that the server's data may use."""
+    needs = state.fleet.declaration.needs.get(name)
+    extensions = variant.extensions.union(needs.extensions if needs is not None else ())
+    for item in asked:
+        added = require_supported(replace(item, version=0), "[postgresql] in default.toml")
+        extensions |= added.extensions
+    return replace(variant, extensions=extensions)
+
+
+def _may_downgrade(fleet: FleetFile, version: int) -> bool:
+    return fleet.owner != FLEET_FILE and version >= OLDEST_DOWNGRADE_TARGET
 
 
 def find_upgrade(fleet: FleetFile, state: RingState, name: str) -> int:
@@ -115,8 +142,20 @@ def find_upgrade(fleet: FleetFile, state: RingState, name: str) -> int:
     if (variant := _read_variant(fleet, name)) is None:
         return 0
     earlier = state.fleet.declaration.data.get(name, DeclaredData()).upgrade_to
-    is_later = 0 < find_running_version(fleet, state, name) < variant.version
-    return variant.version if is_later or earlier == variant.version else 0
+    running = find_running_version(fleet, state, name)
+    is_later = 0 < running < variant.version
+    is_downgrade = variant.version < running and _may_downgrade(fleet, variant.version)
+    return variant.version if is_later or is_downgrade or earlier == variant.version else 0
+
+
+def find_former_version(fleet: FleetFile, state: RingState, name: str) -> int:
+    """Return the version to which a service's data is converted back after a failure, or 0."""
+    if not (target := find_upgrade(fleet, state, name)):
+        return 0
+    running = find_running_version(fleet, state, name)
+    if running == target:
+        return state.fleet.declaration.data.get(name, DeclaredData()).revert_to
+    return running if _may_downgrade(fleet, min(running, target)) else 0
 
 
 def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[PlanLine]:
@@ -129,12 +168,14 @@ def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Itera
             f"{fleet.source} [service.{name}]",
             state.get_group(service.spec.service_group),
         )
-        if variant.version < running:
-            raise ConflictError(
-                subject,
-                f"asks for PostgreSQL {variant.version}, which cannot open the data of {running}",
-                next=f'set plan = "{replace(variant, version=running).plan_name}"',
+        if variant.version < running and not _may_downgrade(fleet, variant.version):
+            advice = f'set plan = "{replace(variant, version=running).plan_name}"'
+            if fleet.owner != FLEET_FILE:
+                subject, advice = fleet.source, f"set postgresql-version = {running}"
+            cause = (
+                f"asks for PostgreSQL {variant.version}, which cannot open the data of {running}"
             )
+            raise ConflictError(subject, cause, next=advice)
         if new.data.get(name) == state.fleet.declaration.data.get(name):
             continue  # The ring already has this upgrade.
         if not facts.members or set(facts.members) != set(facts.serving):
@@ -142,6 +183,10 @@ def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Itera
             raise ConflictError(subject, cause, next="stead fleet status")
         reason = (
             f"its data is converted from PostgreSQL {running} to {variant.version}; it is "
-            "unavailable meanwhile, and cannot return afterwards"
+            "unavailable meanwhile"
         )
-        yield PlanLine("upgrade", name, reason, state.name_members(facts.members), is_removal=True)
+        if not new.data[name].revert_to:
+            reason += ", and cannot return afterwards"
+        yield PlanLine(
+            UPGRADE_ACTION, name, reason, state.name_members(facts.members), is_removal=True
+        )

@@ -56,7 +56,7 @@ from supervisor.fleet.planning_messages import (
 from supervisor.fleet.release_settings import ReleaseSettings, reject_draft
 from supervisor.model.groups.config import ConfigDocument, parse_document
 from supervisor.model.secrets import sealed
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec, select_binds
 from supervisor.model.template_rendering.disclosure import Disclosure
 from supervisor.model.template_rendering.release import refuse_non_finite
 from supervisor.service.depot.depot_access import Depots
@@ -166,7 +166,7 @@ class GroupCheck:
         if running is not None:
             metadata = running.metadata
             binds = {*metadata.binds, *metadata.binds_optional}
-            if metadata.ident.satisfies(spec.ident) and all(b.name in binds for b in spec.binds):
+            if metadata.ident.satisfies(spec.ident) and select_binds(spec, binds) == spec:
                 return running
         with suppress(SteadError):
             return ReleaseSettings(await self._read_package(spec.ident))

@@ -16,6 +16,7 @@ from typing import Any
 
 from hart.config.secret_names import is_internal_secret, is_session_key
 from hart.image.overlap import may_overlap
+from hart.metafiles import Metadata
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.local_files import (
@@ -24,7 +25,12 @@ from hart.runtime.local_files import (
     list_declared_data,
     select_used_paths,
 )
-from hart.runtime.postgresql_variant import Variant, read_declared_variant
+from hart.runtime.postgresql_variant import (
+    EXTENSION_PACKAGES,
+    POSTGRESQL,
+    Variant,
+    read_declared_variant,
+)
 from hart.runtime.redis_durability import DURABLE_KEY, REDIS
 from hart.runtime.server_login import TABLE, ignores_password, read_declared_login
 from hart.toml import loads
@@ -66,6 +72,8 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         local_files=tuple(select_used_paths(data_paths, binds)),
         has_data_variable=has_data_variable(metadata.manifest),
         postgresql=variant.plan_name if variant != Variant() else "",
+        extensions=_list_extensions(metadata) if metadata.ident.name == POSTGRESQL else (),
+        rejects_ssl_mode=not is_server and not _accepts(release, {"env": {"PGSSLMODE": "disable"}}),
         port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,
@@ -76,6 +84,15 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         has_second_password=RELOADS_SECOND_PASSWORD in (metadata.schema or ""),
         may_overlap=overlaps,
         user=(metadata.svc_user or "") if overlaps else "",
+    )
+
+
+def _list_extensions(metadata: Metadata) -> tuple[str, ...]:
+    """Return the extensions whose conda-forge packages the plan of a PostgreSQL depends on."""
+    return tuple(
+        name
+        for name, package in EXTENSION_PACKAGES.items()
+        if re.search(rf"conda:{package}\b", metadata.manifest)
     )
 
 

@@ -35,6 +35,7 @@ from dataclasses import replace
 from typing import Final
 
 from hart.ident import Ident
+from hart.runtime.database_data import get_major_version
 from hart.version import ident_key
 from steadlib.errors import NotFoundError, UnavailableError
 from supervisor.base import clock
@@ -208,7 +209,7 @@ class StepRollouts:
 
         `cause` is why the change has failed. The mark keeps the step's own failure, if it has one.
         """
-        step, host = self._step, self._host
+        step = self._step
         spec = self._read_spec(step.base_config)
         good_release = self._find_good_release()
         # A step `is_ahead` if an unfinished earlier edit had already changed the group.
@@ -216,11 +217,7 @@ class StepRollouts:
         release = good_release
         if changes_release and step.base_release is not None:
             release = Ident.parse_full(step.base_release)
-        if (
-            release
-            and good_release
-            and is_refusing_data(host.root, self._group.service, release, good_release)
-        ):
+        if release and good_release and self._cannot_open_data(release, good_release):
             await self.record(StepState.STAYS, f"{release} cannot open the data of {good_release}")
             return
         target = _build_target(release, step.base_config)
@@ -238,6 +235,12 @@ class StepRollouts:
         await self._write(
             replace(rollout, id=_to_return_id(step), mark=mark, urgent=True, proposal_reason=reason)
         )
+
+    def _cannot_open_data(self, release: Ident, running: Ident) -> bool:
+        data = self._view.declaration.data.get(self._group.service, DeclaredData())
+        if data.may_convert(get_major_version(running), get_major_version(release)):
+            return False
+        return is_refusing_data(self._host.root, self._group.service, release, running)
 
     async def cancel(self, cause: str) -> None:
         """Make the step's open rollout roll back (`Mode.BACK`), unless it already does."""
@@ -316,9 +319,10 @@ class StepRollouts:
         members = self._view.list_members(self._group)
         return will_run and any(item.host_health is not MemberHealth.DEPARTED for item in members)
 
-    def _choose_policy(self, spec: ServiceSpec | None) -> Policy:
+    def _choose_policy(self, spec: ServiceSpec | None, *, is_return: bool = False) -> Policy:
         data = self._view.declaration.data.get(self._group.service, DeclaredData())
-        if spec is not None and data.must_replace(self._find_good_release()):
+        may_convert_back = is_return and bool(data.revert_to)
+        if spec is not None and (may_convert_back or data.must_replace(self._find_good_release())):
             # In a major upgrade of PostgreSQL, no member can start until all have stopped, and
             # one has converted the data.
             return replace(
@@ -381,7 +385,7 @@ class StepRollouts:
             target,
             by=author,
             why=reason,
-            policy=self._choose_policy(spec),
+            policy=self._choose_policy(spec, is_return=state is StepState.RETURNING),
             # Accept a release despite its quarantine: it may work with the file's new settings.
             despite=True,
             previous=rollback,

@@ -10,7 +10,9 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
+from hart.config.layers import get_path
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import URL_BIND, URL_PATH, get_server_kind
 from steadlib.errors import SteadError
 from supervisor.api.host import Host
 from supervisor.fleet.core.apply_outcome import Finding, Kind
@@ -22,10 +24,17 @@ from supervisor.health.process_checks import is_up
 from supervisor.health.success_cache import Successes
 from supervisor.model.backups.tasks import ReadUsage
 from supervisor.model.database_usage import describe_idle_server
+from supervisor.model.spec.spec import Bind
 from supervisor.service.instance import Service
 lazy from supervisor.backups.database_usage import find_sqlite_file
 
 RECHECK_S: Final = 600.0  # A query starts a process, and a search reads every file's first bytes.
+
+
+def _lacks_url(client: Service, group: str) -> bool:
+    if not client.run.cfg or Bind(URL_BIND, group) not in client.spec.binds:
+        return False
+    return get_path(client.run.cfg, URL_PATH) is None
 
 
 class DatabaseChecks:
@@ -59,17 +68,24 @@ class DatabaseChecks:
             self._is_idle[server.name] = (await run_task(self._host, task)).is_idle
 
     async def check_client(self, client: Service, group: str) -> list[Finding]:
-        """Report that all members of a bound group are idle."""
+        """Report that all members of a bound group are idle, or that a client lacks its URL."""
+        if _lacks_url(client, group):
+            text = "DATABASE_URL is not set, so it is not using its PostgreSQL database"
+            return [Finding(Kind.FAILED, text, "", "stead apply")]
         host = self._host
         members = host.census.serving_members(group)
         reports = (read_member_report(host, member) for member in members)
-        kinds = (bind.name for bind in client.spec.binds if bind.group == group)
-        kind = next(filter(BACKING_SERVICES.__contains__, kinds), "")
+        names = [bind.name for bind in client.spec.binds if bind.group == group]
+        kind = next(filter(BACKING_SERVICES.__contains__, map(get_server_kind, names)), "")
         if not (kind and members and all(group in report.idle_servers for report in reports)):
             return []
         sqlite_file = await self._find_sqlite_file(client) if BACKING_SERVICES[kind].account else ""
-        text, advice = describe_idle_server(kind, sqlite_file, "[connections] in the plan")
-        return [Finding(Kind.FAILED if sqlite_file else Kind.NOTICE, text, "", advice)]
+        # An application whose plan does not name the server may await its move from SQLite.
+        has_url = URL_BIND in names
+        source = "DATABASE_URL" if has_url else "[connections] in the plan"
+        text, advice = describe_idle_server(kind, sqlite_file, source)
+        is_failure = bool(sqlite_file) and not has_url
+        return [Finding(Kind.FAILED if is_failure else Kind.NOTICE, text, "", advice)]
 
     async def _find_sqlite_file(self, client: Service) -> str:
         if self._host.data_guard.is_shared(client.name):

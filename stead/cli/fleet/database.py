@@ -125,13 +125,7 @@ def import_dump(
     with connect_fleet(selector) as databases:
         database = databases.locate(service, None)
         shell_command = f"stead database shell --service {database.service}"
-        importing.require_postgresql(database, shell_command)
-        users = databases.list_users(database)
-        importing.confirm_import(database, ", ".join(users), yes=yes)
-        databases.lock("database import")
-        database = databases.locate(database.service, database.kind)  # The leader may have changed.
-        application = databases.select_application(users, wait_s)
-        former = importing.replace_database(database, application, file)
+        former = databases.import_dump(database, file, shell_command, wait_s=wait_s, yes=yes)
         importing.show_result(former, shell_command, as_json=as_json)
 
 

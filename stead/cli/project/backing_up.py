@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from stead.apply.project_backup_key import keep_key
+from stead.apply.ring import Ring
 from stead.cli.fleet import backup
 from stead.cli.project import connecting
 from stead.files.backup_and_data_settings import format_location, name_backups, name_directory
@@ -12,9 +13,11 @@ from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.files.project_translation import name_owner
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.plan.fleet_plan import FleetPlan
+from stead.plan.postgresql_versions import UPGRADE_ACTION
 from stead.plan.ring_state import RingState
 from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import show_outcome
+from steadlib.cli.console import say, show_outcome
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UsageError
 
 
@@ -73,6 +76,14 @@ def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_
         "tested": min(status.tested for status in statuses),
     }
     show_outcome(result, text, as_json=as_json)
+
+
+def back_up_before_upgrade(ring: Ring, plan: FleetPlan) -> None:
+    """Save the state to which a project can return if PostgreSQL gets another major version."""
+    services = plan.state.fleet.declaration.backups.services
+    if services and any(line.action == UPGRADE_ACTION for line in plan.list_lines()):
+        say("creating a backup")
+        backup.make_backups(ring, plan.state, services, None, test=False)
 
 
 def _require_running(project: Project, state: RingState) -> None:

@@ -8,6 +8,8 @@ from typing import BinaryIO
 
 import click
 
+from stead.cli.project import database_access
+from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.hosts import running_jobs
@@ -32,6 +34,10 @@ def connect_server(environment: str, server: str | None) -> Iterator[tuple[Hosts
 
 @contextmanager
 def connect_database(environment: str, server: str | None) -> Iterator[access.Database]:
+    if uses_fleet_engine():
+        with database_access.connect_database(environment, server) as database:
+            yield database
+        return
     with connect_server(environment, server) as (hosts, kind):
         yield access.Database(hosts.data_host, hosts.project.service, kind)
 
@@ -118,6 +124,13 @@ def import_dump(
 
     Example:  stead database import latest.dump
     """
+    if uses_fleet_engine():
+        with database_access.connect_databases(environment, None) as (project, databases):
+            database = databases.locate(project.service, None)
+            shell_command = project.format_command("database shell")
+            former = databases.import_dump(database, file, shell_command, wait_s=wait_s, yes=yes)
+            importing.show_result(former, shell_command, as_json=as_json)
+        return
     with connect_server(environment, None) as (hosts, kind):
         database = access.Database(hosts.data_host, hosts.project.service, kind)
         shell_command = hosts.project.format_command("database shell")

@@ -43,6 +43,7 @@ from steadlib.errors import ConfigError, ConflictError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.messages import FleetState, GetFleet
+lazy from stead.cli.project.backing_up import back_up_before_upgrade
 
 # What a command does once the hosts are set up. It returns the file and the options to apply.
 type Adjustment = Callable[
@@ -108,6 +109,7 @@ def deploy(
             if hosts.keeps_releases and clone is not None and not force:
                 refuse_reverted_settings(clone, plan)
             change.end_jobs(plan)
+            back_up_before_upgrade(target.ring, plan)
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)

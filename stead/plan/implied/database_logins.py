@@ -10,7 +10,8 @@ or `redis`. The fleet provides its login if the bound server is a service of the
 The names are those in the client's [config] table, or else those that its package declares. A
 generic name, such as `app` or `postgres`, is replaced with the service's name if the package allows
 that. Applications can then share a server, and none becomes its administrator. The declaration
-records these default names, and an edit that would silently change them is refused.
+records these default names, and an edit that would silently change them is refused. A project has
+its own servers, and keeps the declared names.
 
 The bind's name is the client's `kind`. A *literal* password is one that is fixed in the
 application. `inputs` has the file, the ring's state and the *needs* that each package declares. A
@@ -27,12 +28,14 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version
+from hart.runtime.database_url import URL_ACCOUNT, URL_BIND
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_password_error
 from stead.plan.implied.inputs import Inputs
 from stead.plan.lines import PlanLine, plan_risk
 from steadlib.errors import ConfigError, ConflictError
 from supervisor.fleet.core.needs import NeededLogin
+from supervisor.fleet.core.owners import FLEET_FILE
 
 # The servers' administrators and their own databases.
 RESERVED_NAMES: Final = frozenset({"postgres", "root", "mysql", "replication"})
@@ -49,12 +52,13 @@ class Client(Struct, frozen=True, kw_only=True):
     login: ServerLogin  # What it gets.
     default_names: tuple[str, str]  # The user and the database unless the file names others.
     is_implied: bool
+    has_url: bool = False  # Whether it gets the login through the bind `database_url`.
 
     @property
     def is_privileged(self) -> bool:
         """Whether the login would give access to the data of other clients, or they to its own."""
         names = {self.login.user, self.login.database}
-        return self.declared.has_literal or not RESERVED_NAMES.isdisjoint(names)
+        return self.declared.has_literal or self.has_url or not RESERVED_NAMES.isdisjoint(names)
 
 
 def list_clients(inputs: Inputs) -> Iterator[Client]:
@@ -66,6 +70,8 @@ def list_clients(inputs: Inputs) -> Iterator[Client]:
             server = servers.get(bind.group, "")
             if bind.name in logins and is_server(inputs, server, bind.name):
                 yield _build_client(inputs, name, bind.name, server)
+            elif bind.name == URL_BIND and is_server(inputs, server, POSTGRESQL):
+                yield _build_url_client(name, server)
 
 
 def plan_missing_binds(inputs: Inputs) -> Iterator[PlanLine]:
@@ -83,6 +89,8 @@ def plan_missing_binds(inputs: Inputs) -> Iterator[PlanLine]:
 
 def plan_other_variants(inputs: Inputs, clients: Sequence[Client]) -> Iterator[PlanLine]:
     """Yield a risk for each new client whose PostgreSQL is older, or may lack an extension."""
+    if inputs.fleet.owner != FLEET_FILE:
+        return  # A project's new server follows the plan, unless stead.toml says otherwise.
     for client in clients:
         plan_name, server = inputs.needs[client.service].postgresql, client.server
         if client.kind != POSTGRESQL or not plan_name or inputs.is_serving(client.service):
@@ -108,6 +116,19 @@ def is_server(inputs: Inputs, name: str, kind: str) -> bool:
     return needs is not None and needs.has_login_table and Ident.parse(needs.release).name == kind
 
 
+def _build_url_client(name: str, server: str) -> Client:
+    return Client(
+        service=name,
+        kind=POSTGRESQL,
+        server=server,
+        declared=NeededLogin(user=URL_ACCOUNT, database=URL_ACCOUNT),
+        login=ServerLogin(user=URL_ACCOUNT, database=URL_ACCOUNT),
+        default_names=(URL_ACCOUNT, URL_ACCOUNT),
+        is_implied=True,
+        has_url=True,
+    )
+
+
 def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
     declared = inputs.needs[name].logins[kind]
     is_implied = _is_implied(inputs, name, kind, server)
@@ -121,7 +142,7 @@ def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
     if is_implied and declared.ignores_password and not inputs.is_serving(name):
         raise build_ignored_password_error(inputs.locate(name), kind, server)
     default_names = declared.user, declared.database
-    if is_implied:
+    if is_implied and inputs.fleet.owner == FLEET_FILE:
         default_names = _choose_default_names(inputs, name, kind)
     user = str(inputs.read_chosen(name, (kind, "account")) or default_names[0])
     database = default_names[1] if declared.has_database_key else user
@@ -217,11 +238,18 @@ def _check_names(inputs: Inputs, client: Client) -> None:
     is_stated = all(inputs.is_chosen(name, (kind, key)) for key in keys)
     if is_stated or (user, database) == (login.user, login.database):
         return
+    advice = (
+        f"set {' and '.join(f'{kind}.{key}' for key in keys)} to the names that you mean "
+        f'in [config."{inputs.get_group(name)}"]'
+    )
+    if inputs.fleet.owner != FLEET_FILE:
+        advice = (
+            f'set account = "{user}" and database = "{database}" under [{kind}] in default.toml'
+        )
     if has_other_plan or former != name:
         raise ConflictError(
             inputs.locate(name),
             f"would get the empty database {login.database} as {login.user}, but {former} keeps "
             f"its data in {database} as {user}",
-            next=f"set {' and '.join(f'{kind}.{key}' for key in keys)} to the names that you mean "
-            f'in [config."{inputs.get_group(name)}"]',
+            next=advice,
         )

@@ -7,8 +7,8 @@ data:
 - On an SQL server, each client gets an account with a private database. Clients share one only if
   the [config] table of each names the same account.
 - A Redis server has no such accounts, so it has one client. So has a server whose client is its
-  administrator or holds a literal password. That login goes into the server's [application] table,
-  as in a project.
+  administrator, holds a literal password, gets DATABASE_URL or is a project. That login goes into
+  the server's [application] table.
 
 For example, `shop` binds `postgresql:db.default`. The group of `db` then gets
 `accounts.shop.database` and `accounts.shop.password`, and that of `shop` gets the same password as
@@ -31,9 +31,11 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
 from stead.files.fleet_file import LOCAL_HOST
 from stead.plan.implied.database_logins import Client, is_server
+from stead.plan.implied.database_url import imply_url
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.spec.spec import Topology
 
 REPLICATION_KEY: Final = "replication_password"
@@ -54,7 +56,7 @@ def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
             yield _imply_missing_database(inputs, client)
     if not (implied := [client for client in clients if client.is_implied]):
         return
-    has_accounts = inputs.needs[server].separates_accounts
+    has_accounts = inputs.needs[server].separates_accounts and inputs.fleet.owner == FLEET_FILE
     if has_accounts and not any(client.is_privileged for client in implied):
         _refuse_collisions(inputs, implied)
         for user in sorted({client.login.user for client in implied}):
@@ -151,7 +153,10 @@ def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Imp
     if client.login.user or client.declared.has_literal:
         table = client.login.to_table()
         yield inputs.offer(server, {(TABLE, key): value for key, value in table.items()})
-    yield from _imply_password(inputs, [client], password_path)
+    if client.has_url:
+        yield from imply_url(inputs, client, password_path)
+    else:
+        yield from _imply_password(inputs, [client], password_path)
 
 
 def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigError:
@@ -159,6 +164,8 @@ def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigEr
     advice = f'add another service with plan = "{kind}", and bind {client.service} to that one'
     if client.declared.has_literal:
         reason = "holds its password itself"
+    elif client.has_url:
+        reason = "gets DATABASE_URL through the bind database_url"
     elif client.is_privileged:
         reason = f"uses the database {client.login.database} as {client.login.user}"
         advice += f"; or {_advise_renaming(client)}"

@@ -105,9 +105,13 @@ class Inputs(Struct, frozen=True, kw_only=True):
 
     def is_chosen(self, service: str, path: KeyPath) -> bool:
         """Return whether the user provides a key, as a value or through a [secret] table."""
+        return self.is_stated(service, path) or self.read_chosen(service, path) is not None
+
+    def is_stated(self, service: str, path: KeyPath) -> bool:
+        """Return whether the file has a key, in a [config] table or in a [secret] table."""
         location = f"{self.get_group(service)}:{'.'.join(path)}"
         is_secret = location in map(str, self.fleet.secret_keys)
-        return is_secret or self.read_chosen(service, path) is not None
+        return is_secret or self.read_stated(service, path) is not None
 
     def offer(self, service: str, values: Mapping[KeyPath, object]) -> Implied:
         """Imply those of the values for which the user has not chosen another."""

@@ -105,7 +105,8 @@ class ValuePlanner:
     ) -> tuple[dict[SecretKey, SecretFacts], list[SecretKey]]:
         """Return a secret's keys that have its value, and its present and former keys in use."""
         inputs = self._inputs
-        stored = {key: facts for key in secret.keys if (facts := inputs.find_secret(key))}
+        keys = [key for key in secret.keys if str(key) not in secret.overwritten]
+        stored = {key: facts for key in keys if (facts := inputs.find_secret(key))}
         former = [key for key in self._list_former_keys(name, secret) if inputs.find_secret(key)]
         for key in self._list_outdated_keys(name, stored, former):
             del stored[key]
@@ -190,7 +191,8 @@ class ValuePlanner:
             if reader := inputs.choose_contact(readers):
                 version = find_present_version(inputs.state, source.group, source.key)
                 return CopiedValue(source=replace(source, version=version), reader=reader)
-        has_value = bool(sources) or any(map(self._has_other_value, keys))
+        related_keys = (key for key in keys if str(key) not in secret.overwritten)
+        has_value = bool(sources) or any(map(self._has_other_value, related_keys))
         may_replace = not has_value or name in inputs.rotated_secrets
         is_replaced = name in inputs.rotated_secrets or name in inputs.supplied_secrets
         is_saved = not sources and inputs.fleet.find_saved_value(name) is not None

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import BinaryIO
 
+from hart.runtime.database_url import get_server_kind
 from hart.runtime.server_login import read_declared_login
+from stead.hosts.database import importing
 from stead.hosts.database.access import URL_SCHEMES, Database
 from stead.hosts.database.operations import BoundDatabase
 from stead.hosts.host import HostConnection, map_concurrently
@@ -27,7 +30,8 @@ from supervisor.model.spec.spec import Topology
 
 def list_servers(declaration: Declaration, service: str, kinds: Sequence[str]) -> dict[str, str]:
     """Return the groups of the database servers that a service binds, in the order of `kinds`."""
-    groups = {bind.name: bind.group for bind in declaration.services[service].parse().binds}
+    binds = declaration.services[service].parse().binds
+    groups = {get_server_kind(bind.name): bind.group for bind in binds}
     return {kind: groups[kind] for kind in kinds if kind in groups}
 
 
@@ -63,7 +67,7 @@ class FleetDatabases:
         connections.choose_contact(connections.entries)
         self._connections = connections
         self._contact = connections.open_contact()
-        self._state = self._contact.send(GetFleet())
+        self._state = self._contact.send(GetFleet(owner=connections.fleet.owner))
         self._declaration = self._state.declaration
         self._hosts = connections.identify_hosts(self._state)
 
@@ -71,6 +75,17 @@ class FleetDatabases:
         service, kind, group = choose_bind(self._declaration, service, kind)
         host = self._find_server_host(group)
         return Database(host, service, kind, self._read_names(service, kind, group))
+
+    def import_dump(
+        self, database: Database, file: BinaryIO, shell_command: str, *, wait_s: float, yes: bool
+    ) -> str:
+        """Replace a database after confirmation, and return the name of the former one."""
+        importing.require_postgresql(database, shell_command)
+        users = self.list_users(database)
+        importing.confirm_import(database, ", ".join(users), yes=yes)
+        self.lock("database import")
+        database = self.locate(database.service, database.kind)  # The leader may have changed.
+        return importing.replace_database(database, self.select_application(users, wait_s), file)
 
     def lock(self, command: str) -> None:
         """Keep other commands from changing the fleet until this one exits."""

@@ -149,6 +149,7 @@ class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     share: SharePlace | None = None  # `shared-data`: where all hosts keep the same files.
     source: str = ""  # The removed service whose data it takes over.
     upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
+    revert_to: int = 0  # The version to which it is converted back if that change fails.
     role_keys: tuple[str, ...] = ()  # The public keys of the AWS roles to which its data may move.
     former_names: tuple[FormerName, ...] = ()  # Those other than `source`. Only commands read them.
     named_at: float = 0.0  # The Unix time at which it has taken its name in a rename, or 0.
@@ -159,9 +160,18 @@ class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return [source, *self.former_names] if self.source else [*self.former_names]
 
     def must_replace(self, release: Ident | None) -> bool:
-        """Return whether a release is older than the version to which the data is converted."""
+        """Return whether a release lacks the version to which the data is converted."""
         major = str(release.version).partition(".")[0] if release is not None else ""
-        return major.isdecimal() and int(major) < self.upgrade_to
+        return bool(self.upgrade_to) and major.isdecimal() and int(major) != self.upgrade_to
+
+    def may_convert(self, written: str, major: str) -> bool:
+        """Return whether the data of one major version may be converted to another."""
+        if not (written.isdecimal() and major.isdecimal()):
+            return False
+        versions = int(written), int(major)
+        is_upgrade = int(written) < int(major) == self.upgrade_to
+        planned = self.revert_to, self.upgrade_to
+        return is_upgrade or planned in (versions, versions[::-1])
 
 
 class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):

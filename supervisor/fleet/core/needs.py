@@ -44,6 +44,8 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         local_files: The paths in which it stores data on its host.
         has_data_variable: Whether a variable, such as DATA_DIR, gives it its whole data directory.
         postgresql: The variant of PostgreSQL that it asks for, such as `postgresql@17+vector`.
+        extensions: The extensions that it adds, if it is a PostgreSQL.
+        rejects_ssl_mode: Whether its schema does not accept the variable PGSSLMODE.
         port: The default of its setting `port`, if that is exported.
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
@@ -62,6 +64,8 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     local_files: tuple[str, ...] = ()
     has_data_variable: bool = False
     postgresql: str = ""
+    extensions: tuple[str, ...] = ()
+    rejects_ssl_mode: bool = False
     port: int = 0
     has_exports: bool = False
     has_login_table: bool = False

@@ -132,10 +132,10 @@ def observe(
 def _observe_timeline(view: RingView, service: Service, prepared: PreparedRelease) -> int | None:
     """Return the timeline of data that must be converted, or 0 if a standby has written it."""
     directory = get_data_dir(service) / "pgdata"
-    if str(view.settings.upgrade_to) != get_major_version(prepared.package.ident):
+    if not view.settings.upgrade_to:
         return None
-    written = read_postgresql_version(directory)
-    if not written.isdecimal() or int(written) >= view.settings.upgrade_to:
+    written, major = read_postgresql_version(directory), get_major_version(prepared.package.ident)
+    if not view.settings.may_convert(written, major):
         return None
     if (directory / "standby.signal").exists():
         return 0

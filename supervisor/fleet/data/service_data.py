@@ -32,6 +32,8 @@ from typing import Any, Final, assert_never
 
 from msgspec.structs import replace
 
+from hart.ident import Ident
+from hart.runtime.database_data import get_major_version
 from hart.runtime.local_files import SQL_SERVERS
 from steadlib.errors import ConflictError, NotFoundError, SteadError
 from supervisor.api.host import Host
@@ -562,7 +564,7 @@ class ServiceData:
         view.records.save(self._name, staged="")
         task = Convert(service=self._name, kind="postgresql", release=self._name_release())
         await run_task(self._host, task)
-        origin = f"converted to PostgreSQL {view.settings.upgrade_to}"
+        origin = f"converted to PostgreSQL {get_major_version(Ident.parse(task.release))}"
         self._begin_generation(secrets.token_hex(8), origin)
 
     def _begin_generation(self, token: str, origin: str, stored_number: int = 0) -> None:

@@ -21,6 +21,7 @@ from msgspec import Struct, structs
 
 from hart.ident import NAME, Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import URL_BIND
 from hart.runtime.hook_timeouts import TIMED_HOOKS, parse_timeouts
 from hart.runtime.processes import PROCESS_NAME, parse_instances
 from hart.runtime.resource_limits import LIMITS, format_exact_amount, parse_limits
@@ -575,9 +576,9 @@ def select_binds(spec: ServiceSpec, declared: Collection[str]) -> ServiceSpec:
     """Return the spec with only the binds that a release declares.
 
     A spec may also hold binds for other releases. An update or a rollback therefore changes the
-    binds in use at the same moment as the release.
+    binds in use at the same moment as the release. Every release uses the bind `database_url`.
     """
-    binds = tuple(bind for bind in spec.binds if bind.name in declared)
+    binds = tuple(bind for bind in spec.binds if bind.name in declared or bind.name == URL_BIND)
     return spec if binds == spec.binds else replace(spec, binds=binds)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import Schema, host_layers, layered
 from hart.installed.tree import InstalledPackage
+from hart.runtime.database_url import URL_BIND
 from hart.runtime.package_view import PackageView
 from steadlib.errors import InputError, TemplateError
 from supervisor.model.groups.census import Census, GroupMember, with_service_address
@@ -162,6 +163,8 @@ def build_context(
     with_secrets = substitute_secrets(f"service {spec.name}", template_cfg, secrets)
     me = with_service_address(build_own_member(host, spec, prepared, cfg), census.network)
     data = context.build_template_context(package, with_secrets, census, me, binds)
+    if any(bind.name == URL_BIND for bind in spec.binds):
+        data = context.with_database_url(data)
     if prepared.receives_routes:
         data["routes"] = [route.to_template_data() for route in get_proxy_routes(host, census)]
     return data

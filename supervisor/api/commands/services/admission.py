@@ -50,6 +50,7 @@ from supervisor.model.spec.spec import (
     ServiceSpec,
     Strategy,
     check_binds,
+    select_binds,
     validate_service_name,
 )
 from supervisor.model.spec.windows import describe_missing_dst
@@ -388,7 +389,8 @@ def check_unused_binds(
 
     Raise ConfigError instead if such a bind is added to a service that receives no updates.
     """
-    unused = [bind for bind in spec.binds if bind.name not in declared]
+    used = select_binds(spec, declared).binds
+    unused = [bind for bind in spec.binds if bind not in used]
     if not unused:
         return
     names = ", ".join(bind.name for bind in unused)

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hart.metafiles import Metadata
+from hart.runtime.database_url import URL_BIND
 from steadlib.errors import ServiceError
 from supervisor.model.groups.census import Census, GroupMember, explain_unsatisfied_bind
 from supervisor.model.spec.spec import BindingMode, ServiceSpec, check_binds, select_binds
@@ -79,7 +80,7 @@ def resolve_binds(
     `previous_members`. `is_waiting_to_start` is true if the service is waiting to start.
     """
     check_binds(spec, metadata.binds)
-    required_exports = {**metadata.binds_optional, **metadata.binds}
+    required_exports = {URL_BIND: ("port",), **metadata.binds_optional, **metadata.binds}
     bound: dict[str, tuple[GroupMember, ...]] = {}
     problems = []
     for bind in select_binds(spec, required_exports).binds:

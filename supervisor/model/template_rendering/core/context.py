@@ -25,9 +25,11 @@ from itertools import compress, count
 from operator import is_not, itemgetter
 from typing import Any, NotRequired, TypedDict
 
+from hart.config.layers import get_path, merge
 from hart.config.secret_reference import without_references
 from hart.image.host_names import RELAY_PORT_KEY
 from hart.metafiles import Metadata
+from hart.runtime.database_url import URL_BIND, URL_PATH, format_url, is_password
 from hart.runtime.package_view import PackageView, build_ident_context, build_pkg_context
 from hart.template.absent_bind import AbsentBind
 from hart.template.engine import Template
@@ -77,6 +79,21 @@ def build_template_context(
         "bind": build_absent_binds(package_view.metadata)
         | {name: build_bind_view(members, census) for name, members in binds.items() if members},
     }
+
+
+def with_database_url(context: TemplateData) -> TemplateData:
+    """Complete DATABASE_URL with the address of the bind `database_url`."""
+    view, password = context["bind"].get(URL_BIND), get_path(context["cfg"], URL_PATH)
+    if not isinstance(password, str) or not is_password(password):
+        return context
+    url = ""  # A relaxed bind may have no member yet.
+    if isinstance(view, dict):
+        server = view["leader"] or view["first"]
+        is_local = server["member_id"] == context["sys"]["member_id"]
+        ip = "127.0.0.1" if is_local else server["sys"]["ip"]
+        url = format_url(password, ip, server["cfg"]["port"])
+    table, variable = URL_PATH
+    return {**context, "cfg": merge(context["cfg"], {table: {variable: url}})}
 
 
 def with_relay_ports(context: TemplateData, ports: Mapping[str, int]) -> TemplateData:
