@@ -45,10 +45,9 @@ def _fetch_key(ring: Ring, state: RingState) -> str:
 
 def fetch_recorded_location(ring: Ring, state: RingState) -> Location | None:
     """Return how Stead 0.5.0 has backed a converted project up, if any host knows that."""
-    request, locations = GetRecordedLocation(service=name_application(state.owner)), []
-    for host in sorted(state.fleet.declaration.list_member_ids()):
-        if state.is_reachable(host) and ring.has_socket_of(host):
-            locations.append(ring.send_to(host, request))
+    hosts = filter(state.is_reachable, sorted(state.fleet.declaration.list_member_ids()))
+    request = GetRecordedLocation(service=name_application(state.owner))
+    locations = ring.send_to_each(filter(ring.has_socket_of, hosts), request)
     # Only the data host knows the place.
     return max(filter(None, locations), key=lambda location: bool(location.place), default=None)
 

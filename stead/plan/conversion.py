@@ -22,6 +22,7 @@ from hart.config.secret_reference import references
 from hart.ident import Ident
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import SSL_MODE_PATH, URL_PATH
 from hart.runtime.server_login import TABLE
 from stead.files.fleet_file import FleetFile, SecretKey
 from stead.files.project_translation import WEB_ROLE, get_server_role
@@ -30,6 +31,7 @@ from stead.plan.build_records import Records
 from stead.plan.configuration import build_reference, read_config
 from stead.plan.declaration import name_selector
 from stead.plan.implied.inputs import KeyPath
+from stead.plan.implied.project_listeners import LOOPBACK
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.conversion_messages import RecordedProject
@@ -44,15 +46,17 @@ from supervisor.fleet.core.declaration import (
     Protection,
     parse_spec,
 )
+from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.owners import format_command, name_application
 from supervisor.fleet.core.project_record import Record, pick_newest_record
 from supervisor.model.groups.web_table import WEB_KEY
-from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
 from supervisor.model.spec.spec import ServiceSpec
 
-URL_KEY: Final = "env.DATABASE_URL"
+URL_KEY: Final = ".".join(URL_PATH)
+ISOLATE_OPTION: Final = "--isolate=true"
 SERVER_PATHS: Final = (
     ("clients",),
     *((server.listen_key,) for server in BACKING_SERVICES.values()),
@@ -77,6 +81,7 @@ class Conversion:
         members = (member for member in self.record.hosts.values() if not member.departed)
         self._entries = {item.member_id: Login.parse(item.login).to_entry() for item in members}
         self._reports = {key: item for key, item in reports.items() if key in self._entries}
+        self._has_generated_url = any(item.has_generated_url for item in self._reports.values())
 
     # --- Refusals
 
@@ -145,7 +150,7 @@ class Conversion:
                 yield keys
 
     def _is_first_version(self, key: SecretKey) -> bool:
-        """Return whether a key has the value that Stead has stored. A user's has a later version."""
+        """Return whether a key has the value that Stead has stored. A user's is versioned."""
         config = read_config(self._state.get_group(key.group))
         return bool(get_path(config, key.key.split(".")) == build_reference(key))
 
@@ -157,7 +162,7 @@ class Conversion:
         paths: list[KeyPath] = list(SERVER_PATHS)
         if service == self._application:
             paths = list(self._list_application_paths(config))
-            if any(report.has_generated_url for report in self._reports.values()):
+            if self._has_generated_url:
                 secret_keys.add(URL_KEY)
         stored = (path for path in set(paths) if get_path(config, path) is not None)
         return ConfigScope(
@@ -167,8 +172,10 @@ class Conversion:
 
     def _list_application_paths(self, config: Mapping[str, object]) -> Iterator[KeyPath]:
         yield WEB_KEY, "domains"
-        if config.get("host") == "127.0.0.1" and self._read_domains():
+        if config.get("host") == LOOPBACK and self._read_domains():
             yield ("host",)
+        if self._has_generated_url and get_path(config, SSL_MODE_PATH) == "disable":
+            yield SSL_MODE_PATH
         for name in ALLOWED_HOSTS_VARIABLES:
             if get_path(config, ("env", name)) == format_allowed_hosts(self._read_domains()):
                 yield "env", name
@@ -179,7 +186,7 @@ class Conversion:
 
     # --- The declaration
 
-    def declare(self, records: Records) -> Declaration:
+    def declare(self, records: Records, needs: Mapping[str, PackageNeeds]) -> Declaration:
         specs, record = self.list_specs(), self.record
         services = {
             name: DeclaredService(spec.render(), (self._get_role(name),))
@@ -202,6 +209,7 @@ class Conversion:
             # The project's own job continues until the file's backups have passed a test.
             backups=DeclaredBackups(is_declined=True),
             checks_from_outside=record.checks_from_outside,
+            needs={name: item.without_literals() for name, item in sorted(needs.items())},
             config_scopes={f"{name}.default": self._build_scope(name) for name in services},
             reader_roles={f"{name}.default": item.roles for name, item in services.items()},
             former_hosts=tuple(sorted(filter(None, {*departed, *record.hosts_to_expel}))),
@@ -213,8 +221,8 @@ class Conversion:
     def _build_protection(self, specs: Mapping[str, ServiceSpec]) -> Protection:
         is_isolated = all(spec.isolate for spec in specs.values())
         if self._application not in specs:
-            is_isolated = is_isolated and "--isolate" in self.record.options
-        linked = self._state.get_group(f"{NETWORK_SERVICE}.default").members
+            is_isolated = is_isolated and ISOLATE_OPTION in self.record.options
+        linked = self._state.get_group(NETWORK_GROUP).members
         return Protection(
             is_default=is_isolated,
             isolate=is_isolated,

@@ -26,6 +26,6 @@ class ReadRecordedProject(Request[RecordedProject | None], tag="project recorded
 
 
 class GetRecordedLocation(Request[Location | None], tag="project recorded location"):
-    """Return the place, key and access of a project's old backups. This needs the control socket."""
+    """Return the location of a project's earlier backups. This needs the control socket."""
 
     service: str

@@ -75,6 +75,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
         extensions=_list_extensions(metadata) if metadata.ident.name == POSTGRESQL else (),
         rejects_ssl_mode=not is_server and not _accepts(release, {"env": {"PGSSLMODE": "disable"}}),
         port=(parse_port(defaults.get("port")) or 0) if "port" in metadata.exports.values() else 0,
+        listens_anywhere=defaults.get("host") == "0.0.0.0",  # noqa: S104  It is only compared.
         has_exports=bool(metadata.exports),
         has_login_table=is_server and TABLE in defaults,
         separates_accounts=is_server and bool(release.schema) and _accepts(release, own_database),

@@ -14,6 +14,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.keys.format import parse_key
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import URL_PATH
 from steadlib.errors import FormatError
 from steadlib.files import translate_os_errors
 from supervisor.api.commands.handlers import handler
@@ -93,7 +94,7 @@ def _has_generated_url(
 ) -> bool:
     document = host.proposer.latest_config(group)
     table = read_table(document.text) if document is not None else {}
-    reference = references(table).get(("env", "DATABASE_URL"))
+    reference = references(table).get(URL_PATH)
     if reference is None or reference.source != RING or not password_file.exists():
         return False
     url = sealed.read(host.records, host.ring.identity.key, reference.name)

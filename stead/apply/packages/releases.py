@@ -69,7 +69,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Build
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, format_command
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
@@ -413,9 +413,12 @@ class ReleaseFinder:
                 return self._build(name, "its release cannot keep every write")
             if any(map(self._is_due_for_standbys, self._list_sharers(name))):
                 return self._build(name, "its release can lose commits in a failover")
+            command = f"stead apply fleet.toml --rebuild {name}"
+            if self._fleet.owner != FLEET_FILE:
+                command = format_command(self._fleet.owner, "up --refresh")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
-                f"to build it again: stead apply fleet.toml --rebuild {name}"
+                f"to build it again: {command}"
             )
         return recorded
 

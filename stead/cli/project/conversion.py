@@ -7,16 +7,16 @@ Repeating an interrupted command resumes either part.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
-from hart.runtime.postgresql_variant import parse_plan_name
 from stead.apply.packages import converted_servers
 from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.source_hash import read_sources
+from stead.apply.ring import Ring
 from stead.apply.service_adoption import ADOPTION_WAIT_S, align_secrets
 from stead.apply.target import Target
 from stead.files.plan_source import parse_plan
@@ -31,8 +31,10 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError
 from supervisor.fleet.conversion_messages import ReadRecordedProject, RecordedProject
 from supervisor.fleet.core.declaration import Build
+from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.recorded_history import find_newest_checkout
 from supervisor.fleet.messages import AwaitFleet, PublishFleet
+from supervisor.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
 def convert_if_needed(
@@ -55,7 +57,8 @@ def convert_if_needed(
     conversion = Conversion(fleet, state, reports)
     conversion.check(may_lose_data=may_lose_data)
     refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
-    declaration = conversion.declare(_record_builds(project, target, conversion, reports))
+    records = _record_builds(project, target, conversion, reports)
+    declaration = conversion.declare(records, _fetch_needs(ring, conversion, reports))
     say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
     align_secrets(ring, conversion.list_shared_passwords(), state)
     request = PublishFleet(
@@ -88,27 +91,34 @@ def _record_builds(
         if archives := target.machines.find_copy(release, []):
             signers &= {artifact.key for artifact in archives.artifacts}
         build = Build(sources="", release=release, keys=tuple(sorted(signers)))
-        builds += list(_identify_server(project, target, build)) or [build]
+        builds.append(_identify_server(project, target, build))
     needed = sorted({name for build in builds for name in build.keys})
     keys = {name: DeployerKey(texts[name], owners[name]) for name in needed}
     return Records(builds=tuple(builds), keys=keys)
 
 
-def _identify_server(project: Project, target: Target, build: Build) -> Iterator[Build]:
-    """Yield a server's build under each plan that it fulfills, so that it is not built again."""
+def _identify_server(project: Project, target: Target, build: Build) -> Build:
+    """Give a server's build the hash of the plan that continues it, so that it is not replaced."""
     store, fleet = target.machines.own_depot, target.machines.fleet
     assert isinstance(store, HostStore)
     name = Ident.parse(build.release).name
-    if name == project.name or name not in BACKING_SERVICES:
-        return
-    if (host := store.find_installation(build.release)) is None:
-        return
+    is_server = name != project.name and name in BACKING_SERVICES
+    if not is_server or (host := store.find_installation(build.release)) is None:
+        return build
     package, *_ = host.call(ListIncludedPackages([build.release]))
-    plan_names = [converted_servers.choose_plan(package) or name]
-    if (variant := parse_plan_name(plan_names[0])) and variant.satisfies(project.postgresql):
-        plan_names.append(replace(project.postgresql, version=variant.version).plan_name)
-    for plan_name in dict.fromkeys(plan_names):
-        plan = parse_plan(plan_name, fleet.directory, fleet.source)
-        sources = read_sources(plan, fleet.origin, package.target, ())
-        local_hash = "" if package.has_older_plan else sources.local_hash
-        yield replace(build, sources=sources.key, local_hash=local_hash)
+    plan = parse_plan(converted_servers.choose_plan(package) or name, fleet.directory, fleet.source)
+    sources = read_sources(plan, fleet.origin, package.target, ())
+    local_hash = "" if package.has_older_plan else sources.local_hash
+    return replace(build, sources=sources.key, local_hash=local_hash)
+
+
+def _fetch_needs(
+    ring: Ring, conversion: Conversion, reports: Mapping[str, RecordedProject]
+) -> dict[str, PackageNeeds]:
+    """Return what each running release declares. Only its own hosts have it installed."""
+    specs, needs = conversion.list_specs(), dict[str, PackageNeeds]()
+    for member_id, report in reports.items():
+        unknown = (spec for name, spec in specs.items() if name in report.specs.keys() - needs)
+        if drafts := {str(spec.service_group): GroupDraft(spec=spec.render()) for spec in unknown}:
+            needs |= ring.send_to(member_id, ReadNeeds(drafts=drafts))
+    return needs

@@ -49,6 +49,7 @@ from stead.plan.implied.postgresql_standbys import (
     refuse_early_standbys,
     refuse_missing_standbys,
 )
+from stead.plan.implied.project_listeners import imply_listeners
 from stead.plan.implied.proxy_routes import imply_routes, split_proxy_settings
 from stead.plan.implied.redis_durability import find_durability_lines, imply_durability
 from stead.plan.implied.renames import find_rename_errors
@@ -129,6 +130,7 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
             *imply_routes(inputs),
             imply_restrictions(inputs, stated_rules, is_rollback=is_rollback),
             *imply_databases(inputs, clients),
+            *imply_listeners(inputs),
             *imply_durability(inputs),
             *imply_etcd_passwords(inputs),
             *keep_synchronous_commits(inputs),

@@ -18,6 +18,7 @@ from stead.plan.implied.database_logins import Client
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from stead.plan.lines import plan_risk
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.owners import FLEET_FILE
 
 
 def imply_url(inputs: Inputs, client: Client, server_path: KeyPath) -> Iterator[Implied]:
@@ -25,7 +26,7 @@ def imply_url(inputs: Inputs, client: Client, server_path: KeyPath) -> Iterator[
     service, name = client.service, f"{client.service}_{client.kind}"
     server_key = inputs.build_key(client.server, ".".join(server_path))
     is_chosen = inputs.is_chosen(service, URL_PATH)
-    if is_chosen and (_has_bind(inputs, service) or inputs.is_stated(service, URL_PATH)):
+    if is_chosen and (_has_server(inputs, client) or inputs.is_stated(service, URL_PATH)):
         if not inputs.is_stated(client.server, server_path):
             yield inputs.generate(name, [server_key])
         return
@@ -47,7 +48,10 @@ def imply_url(inputs: Inputs, client: Client, server_path: KeyPath) -> Iterator[
         yield inputs.offer(service, {SSL_MODE_PATH: "disable"})
 
 
-def _has_bind(inputs: Inputs, service: str) -> bool:
-    """Return whether the service runs with the bind already."""
-    spec = inputs.state.get_group(inputs.get_group(service)).spec
+def _has_server(inputs: Inputs, client: Client) -> bool:
+    """Return whether the service has the server already. A converted project lacks the bind."""
+    spec = inputs.state.get_group(inputs.get_group(client.service)).spec
+    is_declared = client.server in inputs.state.fleet.declaration.services
+    if inputs.fleet.owner != FLEET_FILE and is_declared:
+        return True
     return spec is not None and any(bind.name == URL_BIND for bind in parse_spec(spec).binds)

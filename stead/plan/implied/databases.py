@@ -223,6 +223,8 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
         not set(inputs.fleet.services[client.service].roles).issubset(entry.roles)
         for client in clients
     )
+    if inputs.fleet.owner != FLEET_FILE:  # Its application has another role, even on one host.
+        has_remote_clients = len(inputs.fleet.hosts) > 1
     # A server with closed ports always listens, so that a new host does not restart it.
     listens_early = entry.spec.isolate and not _runs_on_loopback(inputs, server, clients[0].kind)
     if listens_early or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:

@@ -18,6 +18,7 @@ from stead.files.fleet_file import FleetFile
 from stead.missing_lines import MissingLine
 from stead.plan.implied.inputs import Implied, Inputs
 from stead.plan.ring_state import RingState
+from supervisor.fleet.core.owners import FLEET_FILE
 
 
 def imply_durability(inputs: Inputs) -> Iterator[Implied]:
@@ -50,7 +51,8 @@ def find_durability_lines(inputs: Inputs) -> Iterator[MissingLine]:
 def needs_durable_release(fleet: FleetFile, state: RingState, name: str) -> bool:
     """Return whether the file asks for durability that the service's release does not offer."""
     config = fleet.desired.config.get(fleet.services[name].spec.service_group, {})
-    return config.get(DURABLE_KEY) is True and _lacks_setting(fleet, state, name)
+    is_wanted = config.get(DURABLE_KEY) is True or fleet.owner != FLEET_FILE  # It has no [config].
+    return is_wanted and _lacks_setting(fleet, state, name)
 
 
 def _lacks_setting(fleet: FleetFile, state: RingState, name: str) -> bool:

@@ -47,6 +47,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
         extensions: The extensions that it adds, if it is a PostgreSQL.
         rejects_ssl_mode: Whether its schema does not accept the variable PGSSLMODE.
         port: The default of its setting `port`, if that is exported.
+        listens_anywhere: Whether its setting `host` defaults to all addresses.
         has_login_table: Whether it is a server with an `[application]` table.
         separates_accounts: Whether it is a server whose accounts can have private databases.
         disables_accounts: Whether it is a server on which a deleted account loses its login.
@@ -67,6 +68,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     extensions: tuple[str, ...] = ()
     rejects_ssl_mode: bool = False
     port: int = 0
+    listens_anywhere: bool = False
     has_exports: bool = False
     has_login_table: bool = False
     separates_accounts: bool = False

@@ -1,0 +1,128 @@
+"""A project that Stead 0.5.0 has deployed converts itself at its first `stead up`."""
+
+import json
+import threading
+from contextlib import contextmanager
+from itertools import count
+
+import pytest
+
+from stead.cli.project.engine import ENGINE_VARIABLE
+from tests.support.lab.databases import REDIS, UPLOADS_DIR, create_stateful_project, query
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
+from tests.support.lab.laptop import format_host_options
+from tests.support.lab.old_release import OldLaptop
+from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
+
+pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1500)]
+HASH_BACKUPS = "find /var/backups/stead/greeter{,.log} -type f | sort | xargs cat | sha256sum"
+
+
+@pytest.fixture
+def old(ann, lab):
+    """Return Ann's laptop before its upgrade."""
+    ann.env[ENGINE_VARIABLE] = "fleet"
+    return OldLaptop(lab, build_released(PREVIOUS), ann.home)
+
+
+def read_pids(lab, host):
+    rows = json.loads(lab.run(host, "stead svc status --json").stdout)
+    return {row["service"]: row["pid"] for row in rows}
+
+
+def list_history(laptop, *options):
+    rows = laptop.json("releases", *options)
+    return [(row["number"], row["command"], row["release"], row["commit"]) for row in rows]
+
+
+@contextmanager
+def writing_orders(lab, host):
+    """Insert rows in the background, and yield the output of each statement."""
+    outputs, stop = [], threading.Event()
+
+    def write():
+        for number in count(1):
+            outputs.append(query(lab, host, f"INSERT INTO orders VALUES ({number})"))
+            if stop.wait(0.5):
+                return
+
+    (thread := threading.Thread(target=write)).start()
+    try:
+        yield outputs
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab):
+    (host,) = lab.boot(1)
+    create_stateful_project(old, "postgresql", "redis")
+    old.commit("habitat/plan.toml", "data = [", "overlap = true\ndata = [")
+    old.run("up", f"--host={host}")
+    old.commit()
+    old.run("set", "MOOD=calm")
+    old.run("set", "MOOD=cheerful")
+    lab.run_checked(host, f"cat > {UPLOADS_DIR}/note", b"first")
+    query(lab, host, "SET ROLE app; CREATE TABLE orders (number int)")
+    lab.run(host, REDIS, "SET note first")
+    old.run("backup")
+    ann.folder = old.folder
+    history, pids = list_history(old), read_pids(lab, host)
+    keys = (ann.home / "data/stead/backup-keys/greeter").read_text()
+
+    with (
+        lab.send_requests(host, DOMAIN, secure=False) as responses,
+        writing_orders(lab, host) as outputs,
+    ):
+        ann.run("up", "--yes")
+    assert (set(responses), set(outputs)) == ({"first cheerful"}, {""})
+    assert query(lab, host, "SELECT count(*) FROM orders") == str(len(outputs))
+    converted = read_pids(lab, host)
+    for server in ("greeter-postgresql", "greeter-redis"):
+        assert converted[server] == pids[server]
+    assert converted.keys().isdisjoint({"greeter-backup", "greeter-archiver"})
+    assert query(lab, host, "SELECT count(*) FROM pg_replication_slots WHERE NOT active") == "0"
+    assert {path.read_text() for path in ann.home.glob("data/stead/backup-keys/*")} == {keys}
+    assert list_history(ann)[-len(history) :] == history
+    ann.run("status")
+    ann.run("up")
+    assert read_pids(lab, host) == converted
+
+    assert old.run("set", "MOOD=old", code=None).returncode
+    assert old.run("up", "--yes", code=None).returncode
+    ann.run("rollback", "2")
+    assert lab.get(host, DOMAIN, secure=False) == "first calm"
+
+
+def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
+    hosts, staging_domain = lab.boot(2), f"staging.{DOMAIN}"
+    for domain in (DOMAIN, staging_domain):
+        lab.point_dns(domain, *hosts)
+    old.create("greeter", f'{FAST_ROLLOUT}database = "postgresql"\n')
+    old.run("up", *format_host_options(hosts), f"--domain={DOMAIN}")
+    old.run("up", "--env=staging", *format_host_options(hosts), f"--domain={staging_domain}")
+    old.commit()
+    old.run("database", "shell", "--", "--command=CREATE TABLE orders AS SELECT 'tea' AS item")
+    ann.folder = old.folder
+    pids = read_pids(lab, hosts[0])
+
+    with (
+        lab.send_requests(hosts[1], DOMAIN) as responses,
+        lab.send_requests(hosts[0], staging_domain) as staging_responses,
+    ):
+        ann.run("up", "--env=staging", "--yes")
+        assert read_pids(lab, hosts[0])["greeter"] == pids["greeter"]
+        old.run("status")  # Production is not converted yet.
+        ann.run("up", "--yes")
+    assert set(responses) == set(staging_responses) == {"one fine"}
+    converted = read_pids(lab, hosts[0])
+    for server in ("greeter-postgresql", "greeter-staging-postgresql"):
+        assert converted[server] == pids[server]
+    for host in hosts:
+        assert not [name for name in read_pids(lab, host) if name.endswith(("backup", "archiver"))]
+    url = ann.run("--on", hosts[1], "run", "printenv", "DATABASE_URL").stdout.strip()
+    script = f"stead pkg exec greeter/postgresql psql -XqAt '{url}'"
+    assert lab.run(hosts[0], script, "TABLE orders").stdout == "tea\n"
+    ann.run("status")
+    ann.run("status", "--env=staging")
