@@ -146,6 +146,12 @@ def describe_ignored_files(name: str, sources: Sources, *, has_ignored_files: bo
     return f"the files that Git ignores differ: {summarize_names(sorted(sources.local_files))}"
 
 
+def format_rebuild_command(owner: str, name: str) -> str:
+    if owner == FLEET_FILE:
+        return f"stead apply fleet.toml --rebuild {name}"
+    return format_command(owner, "up --refresh")
+
+
 def list_sources(records: Records, release: str) -> set[str]:
     return {build.sources for build in records.builds if build.release == release}
 
@@ -413,12 +419,9 @@ class ReleaseFinder:
                 return self._build(name, "its release cannot keep every write")
             if any(map(self._is_due_for_standbys, self._list_sharers(name))):
                 return self._build(name, "its release can lose commits in a failover")
-            command = f"stead apply fleet.toml --rebuild {name}"
-            if self._fleet.owner != FLEET_FILE:
-                command = format_command(self._fleet.owner, "up --refresh")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
-                f"to build it again: {command}"
+                f"to build it again: {format_rebuild_command(self._fleet.owner, name)}"
             )
         return recorded
 
