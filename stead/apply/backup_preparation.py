@@ -73,12 +73,15 @@ def declare_backups(
         key_name=fingerprint,
         access_name=access_name,
         services=list_backed_up(fleet),
+        copy_role=fleet.backups.copy_role,
     )
 
+    def list_readers(name: str) -> tuple[str, ...]:
+        roles = (*fleet.services[name].roles, backups.copy_role)
+        return tuple(dict.fromkeys(filter(None, roles)))
+
     def build_secret(services: Iterable[str], key: str) -> SecretEntry:
-        places = (
-            SecretKey(get_key_group(name), key, fleet.services[name].roles) for name in services
-        )
+        places = (SecretKey(get_key_group(name), key, list_readers(name)) for name in services)
         return SecretEntry(keys=tuple(places), is_for_backups=True)
 
     secrets = {
@@ -225,7 +228,16 @@ class BackupPreparation:
             for name in fleet.declared_backups.services
             if name not in self._earlier.services
             or not self._is_readable(fleet.secrets[name_key_secret(name)].keys[0])
+            or self._has_only_copy(name)
         ]
+
+    def _has_only_copy(self, service: str) -> bool:
+        """Return whether a service's hosts are lost, although a copy host still has its key."""
+        state = self._inputs.state
+        former = placement.place_services(state.fleet.declaration, state).get(service, set())
+        is_expected = not former.isdisjoint(placement.list_pinned(self._inputs.declaration))
+        is_lost = bool(former) and not (is_expected or any(map(state.is_reachable, former)))
+        return is_lost and bool(self._earlier.copy_role)
 
     def _is_readable(self, key: SecretKey) -> bool:
         return self._inputs.find_secret(key) is not None and not self._inputs.is_lost(key)

@@ -24,6 +24,7 @@ from stead.apply.group_validation import fetch_verdicts
 from stead.apply.ignored_secret_values import find_ignored_values
 from stead.apply.options import ApplyOptions
 from stead.apply.package_needs import fetch_needs
+from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.releases import ReleaseFinder, Releases
 from stead.apply.project_backups import fetch_projects
 from stead.apply.ring import Ring
@@ -145,12 +146,17 @@ def find_releases(
     """Find or build the release of each plan, for the architecture of its hosts."""
     layout = placement.build_layout(fleet, state, target.setup)
     keys = {host.member_id: key for key, host in layout.hosts.items()}
+    receivers = placement.place_services(layout, state)
+    if isinstance(target.machines.own_depot, HostStore) and fleet.backups.copy_role:
+        # Without a depot, a copy host needs the packages in advance.
+        copy_hosts = placement.list_pinned(layout, [fleet.backups.copy_role])
+        receivers = {name: hosts | copy_hosts for name, hosts in receivers.items()}
     systems = {
         name: {
             keys.get(host, host): state.members[host].system
             for host in sorted(hosts & state.members.keys())
         }
-        for name, hosts in placement.place_services(layout, state).items()
+        for name, hosts in receivers.items()
     }
     builds = options.builds
     finder = ReleaseFinder(

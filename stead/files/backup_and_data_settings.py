@@ -19,10 +19,10 @@ from steadlib.fields import Fields
 from supervisor.fleet.core.declaration import DeclaredBackups
 from supervisor.fleet.core.declaration_validation import SHARE_PATH
 from supervisor.fleet.core.owners import FLEET_FILE
-from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.spec.spec import validate_service_name
 
-BACKUP_KEYS: Final = ("backup-to", "backup-at")
+BACKUP_KEYS: Final = ("backup-to", "backup-at", "backup-copy-role")
 DATA_KEYS: Final = ("disposable-data", "separate-data", "shared-data", "data-from")
 ACCESS_SECRET: Final = "backup_access"  # noqa: S105  The name of the secret for the location.
 PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the same location.
@@ -35,6 +35,7 @@ class BackupEntry(Struct, frozen=True, kw_only=True):
     place: str = ""
     schedule: str = ""
     is_declined: bool = False  # Whether the file says that it wants no backups.
+    copy_role: str = ""  # The role of the hosts that keep a copy of the backups in a directory.
 
 
 class DataEntry(Struct, frozen=True, kw_only=True):
@@ -65,6 +66,11 @@ def parse_backups(settings: Fields, owner: str = FLEET_FILE) -> BackupEntry:
         check_backup_schedule(schedule, settings.subject)
     if schedule == BACKUPS_DISABLED:
         return BackupEntry(is_declined=True)
+    copy_role = settings.text("backup-copy-role", "")
+    if copy_role and not (location and BackupPlace.parse(location).kind == "folder"):
+        cause = "has backup-copy-role, which needs a backup-to that is a directory"
+        advice = f'add backup-to = "{DEFAULT_LOCATION}"; or remove backup-copy-role'
+        raise FormatError(settings.subject, cause, next=advice)
     if not location:
         return BackupEntry(schedule=schedule)
     BackupPlace.parse(location)  # This only validates it.
@@ -76,7 +82,7 @@ def parse_backups(settings: Fields, owner: str = FLEET_FILE) -> BackupEntry:
         raise FormatError(settings.subject, cause, next="choose another name")
     place = f"{location.rstrip('/')}/{name_directory(name)}"
     BackupPlace.parse(place)
-    return BackupEntry(place=place, schedule=schedule)
+    return BackupEntry(place=place, schedule=schedule, copy_role=copy_role)
 
 
 def format_location(place: str) -> str:

@@ -686,6 +686,8 @@ def list_role_uses(fleet: FleetFile) -> dict[str, set[str]]:
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()
     }
+    if fleet.backups.copy_role:
+        uses["[fleet] backup-copy-role"] = {fleet.backups.copy_role}
     proxy_place = f"[service.{WEB_SERVER}]"
     derived = {proxy_place: uses.pop(proxy_place, set())}
     for name, secret in fleet.secrets.items():

@@ -29,6 +29,7 @@ from stead.plan.shared_data import find_declared_share, plan_share_moves
 from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.base import clock
+from supervisor.fleet.core.backup_copy_rules import choose_copy_hosts
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.data_start_rules import DATA_SERVERS, HOST_BOUND_PACKAGES
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
@@ -81,6 +82,7 @@ def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[PlanLi
         {
             "backup-to": format_location(item.place) if item.place else None,
             "backup-at": format_schedule(item) or None,
+            "backup-copy-role": item.copy_role or None,
         }
         for item in (old.backups, new.backups)
     )
@@ -156,7 +158,7 @@ def _describe_move(spec: ServiceSpec, holders: Sequence[str], targets: Sequence[
 def plan_data_risks(
     fleet: CompletedFleet, new: Declaration, state: RingState
 ) -> Iterator[PlanLine]:
-    yield from _plan_missing_backups(fleet, state)
+    yield from _plan_missing_backups(fleet, new, state)
     yield from _plan_unread_backups(fleet)
     yield from _plan_data_left_behind(fleet, new, state)
     yield from plan_lost_backups(new, state)
@@ -267,7 +269,9 @@ def refuse_unprotected_data(fleet: FleetFile, state: RingState | None, needs: Ne
             )
 
 
-def _plan_missing_backups(fleet: CompletedFleet, state: RingState) -> Iterator[PlanLine]:
+def _plan_missing_backups(
+    fleet: CompletedFleet, new: Declaration, state: RingState
+) -> Iterator[PlanLine]:
     """Yield a risk for new services with data, unless a location outside their hosts gets it."""
     if fleet.backups.is_declined or list(fleet.hosts) == [LOCAL_HOST]:
         return
@@ -281,6 +285,10 @@ def _plan_missing_backups(fleet: CompletedFleet, state: RingState) -> Iterator[P
     reason = "they are lost with their hosts"
     if place and BackupPlace.parse(place).kind == "folder":
         reason += f", unless {format_location(place)} is a network file system"
+        if fleet.backups.copy_role:
+            names = [name for name in names if not choose_copy_hosts(new, name)]
+        elif len(fleet.hosts) > 1:
+            advice += '; or backup-copy-role = "ROLE", for a host that may read all of the data'
     elif place:
         names = [name for name in names if name not in fleet.declared_backups.services]
         reason += ", because only listed hosts and AWS roles get the key for backup-to"

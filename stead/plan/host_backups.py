@@ -121,6 +121,11 @@ def _list_sole_writers(
 ) -> list[str]:
     """Return the leaving writers that share their repository with no remaining one."""
     writers = find_writers(state, name, place)
+    for status in state.fleet.data:
+        if (status.service, status.place) == (name, place) and status.is_copied:
+            keepers = {status.saved_by, *(key for key, copy in status.copies.items() if copy.saved)}
+            if not keepers.issubset(leaving_ids):
+                writers = {host: writers[host] for host in writers if host not in keepers}
     kept_ids = {writers[host] for host in writers if writers[host] and host not in leaving_ids}
     return [host for host in writers if host in leaving_ids and writers[host] not in kept_ids]
 

@@ -111,7 +111,7 @@ def run_steps(subject: Subject, *, test: bool, is_scheduled: bool, may_expire: b
     may_test = not is_scheduled or state.may_schedule_test(clock.wall())
     test = test or (may_test and state.needs_test(clock.wall()))
     tags = [*subject.tags, SCHEDULED_TAG] if is_scheduled else [*subject.tags]
-    if is_scheduled and not test and subject.archives_log:
+    if is_scheduled and not test and subject.archives_log and not subject.needs_dump:
         log = subject.archive.read_state()
         if state.can_omit_dump(log, subject.generation, clock.wall()):
             tags.append(NEEDS_LOG_TAG)

@@ -40,3 +40,4 @@ class Subject(Struct, frozen=True, kw_only=True):
     outdated_advice: str
     tags: Sequence[str] = ()
     saves_packages: bool = True
+    needs_dump: bool = False  # Whether a backup must be restorable without the log archive.

@@ -23,8 +23,10 @@ from stead.cli.fleet.backup_copies import (
     list_copied_services,
     require_export,
 )
+from stead.cli.fleet.backup_copy_wait import await_copies
 from stead.cli.fleet.backup_stores import (
     Search,
+    Store,
     StoreFinder,
     choose_reader,
     limit_catalog,
@@ -178,7 +180,8 @@ def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
         return catalogs[0]
     rows = [row for catalog in catalogs for row in catalog.backups]
     # The host that has made a backup has the result of its test.
-    by_id = {row.id: row for row in sorted(rows, key=lambda row: row.is_own)}
+    rows.sort(key=lambda row: (row.is_own, row.test_passed is not None))
+    by_id = {row.id: row for row in rows}
     # Hosts that read one archive see it end at different moments.
     ends = dict(sorted(item for catalog in catalogs for item in catalog.log_ranges))
     backups = sorted(by_id.values(), key=lambda row: row.at)
@@ -286,6 +289,7 @@ def make_backups(
             errors.append(error)
     if errors:
         raise joined(errors)
+    await_copies(ring, state, statuses)
     return statuses
 
 
@@ -312,6 +316,7 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
             errors.append(error)
     for store in search.stores:
         is_copied = store.host in paths and store.source.service == service
+        is_copied = is_copied or is_only_copy(state, store)
         if is_on_hosts(store.source.place) and not is_copied:
             try:
                 require_export(ring, state.members[store.host], store.source.service)
@@ -320,6 +325,13 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
                 errors.append(error)
     if errors or search.errors:
         raise joined([*errors, *search.errors])
+
+
+def is_only_copy(state: RingState, store: Store) -> bool:
+    """Return whether a store is on a copy host that has made none of these backups itself."""
+    service = store.source.service
+    is_writer = store.host in find_writers(state, service, store.source.place)
+    return store.host in get_status(state, service).copies and not is_writer
 
 
 def fetch_history(ring: Ring, state: RingState, service: str) -> History:

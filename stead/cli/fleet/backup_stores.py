@@ -90,6 +90,12 @@ def list_names(state: RingState, service: str) -> list[FormerName]:
     return [FormerName(service, since=data.named_at), *data.list_former_names()]
 
 
+def list_copy_hosts(state: RingState, service: str) -> list[str]:
+    """Return the reachable hosts that keep their own copy of a service's backups."""
+    statuses = (item for item in state.fleet.data if item.service == service)
+    return [host for item in statuses for host, copy in item.copies.items() if not copy.is_shared]
+
+
 def limit_catalog(catalog: Catalog, name: FormerName) -> Catalog:
     """Leave out what another service has saved under a name. A time of 0 is unknown."""
     return Catalog(
@@ -171,6 +177,10 @@ class StoreFinder:
         if self._reader not in skipped or writers.keys() - set(skipped):
             self._read(self._reader, source)
         self._ask_writers(source, {self._reader, *skipped})
+        asked = {self._reader, *skipped, *writers}
+        for host in list_copy_hosts(self._state, source.service):
+            if host not in asked:
+                self._read(host, source)
 
     def _find_writers(self, source: BackupSource) -> dict[str, str]:
         writers = find_writers(self._state, source.service, source.place)

@@ -233,6 +233,7 @@ def export_settings(declaration: Declaration, state: RingState) -> dict[str, obj
         "certificates": declaration.certificates,
         "backup-to": format_location(place) if (place := declaration.backups.place) else "",
         "backup-at": format_schedule(declaration.backups),
+        "backup-copy-role": declaration.backups.copy_role,
         **list_reboot_settings(declaration.reboots),
     }
     exported: dict[str, object] = {key: value for key, value in settings.items() if value}

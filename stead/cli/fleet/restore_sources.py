@@ -44,6 +44,7 @@ from stead.cli.fleet.backup_stores import (
     choose_catalog,
     choose_reader,
     find_fleet_key,
+    list_copy_hosts,
     list_names,
     read_operator_access,
 )
@@ -320,7 +321,8 @@ class _Sources:
         if not (status.place and is_on_hosts(status.place)):
             return False
         writers = find_writers(self._state, status.service, status.place)
-        return bool(writers.keys() - {self._wish.host})
+        others = {*writers, *list_copy_hosts(self._state, status.service)}
+        return bool(others - {self._wish.host})
 
     def _list_doubts(self, status: DataStatus, search: Search) -> list[SteadError]:
         """Return why the newest backup may not be in the stores that have been read."""

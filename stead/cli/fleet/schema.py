@@ -118,6 +118,7 @@ def build_environment_tables() -> dict[str, Schema]:
         "operators": describe(TEXTS, "The SSH public keys that lock the ring"),
         "backup-to": describe(text, "The bucket, SFTP server or directory for the backups"),
         "backup-at": describe(text, "The schedule of the backups as a cron expression, or never"),
+        "backup-copy-role": describe(text, "The role of the hosts that keep a copy of the backups"),
         "aws": describe(build_table(shared_aws), "What all roles on AWS share"),
         "reboot-at": describe(text, "The start of the window for reboots as a cron expression"),
         "reboot-window": describe(text, "The length of that window, such as 2h"),

@@ -20,6 +20,7 @@ from stead.cli.project import connecting, data_recovery, deploying
 from stead.cli.project.backing_up import build_no_backups_error, name_project_backups
 from stead.cli.project.data_replacement import DataReplacement
 from stead.cli.project.hints import advise_for_project
+from stead.cli.project.host_departure import HostOptions
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -55,9 +56,10 @@ def restore(checkout: ProjectDirectory, wish: RestoreWish, *, yes: bool) -> Resu
         options = deploying.build_options(BuildOptions(), yes=yes)
         # With --before-release, the checkout is either not deployed or meant to be older.
         force = wish.force or bool(wish.before_release and origin is None)
+        hosts = HostOptions(may_leave_data=True, job_wait_s=wish.job_wait_s)
         with _asking_for_existing_key(project):
             result = deploying.deploy(
-                checkout, options, force=force, command="restore", adjust=prepare
+                checkout, options, force=force, command="restore", hosts=hosts, adjust=prepare
             )
     moments = {name_kind(project, name): format_at(at) for name, at in prepared[0].moments.items()}
     return replace(result, backup=prepared[0].backup_id, resumed=False, moments=moments)

@@ -252,11 +252,13 @@ def _check_update(status: FleetStatus, project: Project) -> list[Check]:
 
 def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:
     """Report the data whose only backups are on its own host."""
-    names = [
-        item.service for item in data if item.has_data and item.place and is_on_hosts(item.place)
-    ]
+    local = [item for item in data if item.has_data and item.place and is_on_hosts(item.place)]
+    names = [item.service for item in local if not item.is_copied]
     if not names:
         return []
+    if all(item.copies and not item.separate_hosts for item in local):
+        saw = f"the data of {', '.join(names)} has yet to be copied to another host"
+        return [Check(kind=CheckKind.COPY, result=Level.UNVERIFIED, saw=saw)]
     check = Check(
         kind=CheckKind.COPY,
         result=Level.AT_RISK,

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from stead.apply.service_summary import list_other_addresses
+from stead.cli.project import data_at_risk
 from stead.cli.project.status_checks import is_rollback
 from stead.files.fleet_file import FleetFile
 from stead.files.project_file import Project
@@ -21,8 +22,7 @@ from supervisor.fleet.core.status_types import FleetRevision, RequirementState
 from supervisor.fleet.messages import FleetStatus
 from supervisor.health.core.requirements import Need
 from supervisor.model.backups.backup_state import HOST_PLACE, describe_age
-from supervisor.model.backups.data_loss import FILES, DataLoss
-from supervisor.model.backups.source_paths import is_on_hosts
+from supervisor.model.backups.data_loss import DataLoss
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY, PROXY_GROUP
 from supervisor.model.secrets.versions import split_name
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
@@ -64,6 +64,8 @@ def build_overview(findings: Findings) -> dict[str, object]:
         overview["visits"] = visits
     if has_backups:
         overview["backup"] = describe_backups(status.data, now_s)
+    if notes := [note for item in status.data for note in item.notes]:
+        overview["backup_notes"] = notes
     if losses := list_losses(findings):
         overview["data_at_risk"] = [loss.summary for loss in losses]
     names = state.get_group(SECRETS_GROUP).secrets
@@ -124,21 +126,4 @@ def describe_backups(data: Sequence[DataStatus], now_s: float) -> str:
 
 
 def list_losses(findings: Findings) -> list[DataLoss]:
-    """Return what would be lost with the data's host, counted from its last backup elsewhere."""
-    state, service = findings.state, findings.project.service
-    if state.fleet.declaration.backups.is_declined:
-        return []
-    losses = [
-        _estimate_loss(item, service, state.facts.now)
-        for item in findings.status.data
-        if item.has_data
-    ]
-    return sorted(losses, key=lambda loss: (loss.data == FILES, loss.data))
-
-
-def _estimate_loss(item: DataStatus, application: str, now_s: float) -> DataLoss:
-    kind = FILES if item.service == application else item.service.removeprefix(f"{application}-")
-    if not item.saved or is_on_hosts(item.place):
-        return DataLoss(data=kind)
-    loss_s = max(0, round(now_s - item.saved))
-    return DataLoss(data=kind, copy=item.place, saved_until=item.saved, loss_s=loss_s)
+    return data_at_risk.list_losses(findings.project.service, findings.state, findings.status.data)

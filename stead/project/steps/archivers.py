@@ -20,10 +20,11 @@ from stead.project.steps import packages
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, SteadError
 from steadlib.polling import poll_until
-from supervisor.features.projects.copies import COPY_STATE_FILE, PORT_TAKEN_FILE, CopyState
+from supervisor.features.projects.copies import PORT_TAKEN_FILE
 from supervisor.features.projects.services import get_archiver_name, has_foreign_archiver
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.copy_state import COPY_STATE_FILE, CopyState
 from supervisor.model.messages.service import StartService, StopService
 from supervisor.model.storage.project_paths import PROJECTS_DIR
 

@@ -25,7 +25,7 @@ from supervisor.backups.log_archive.repository import (
     LogRepository,
     open_log_repository,
 )
-from supervisor.backups.log_archive.spool import Spool
+from supervisor.backups.log_archive.spool import SPOOL_DIR, Spool
 from supervisor.backups.log_rules import ServerAddress
 from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
@@ -45,7 +45,7 @@ class ArchiveHost:
         return self.data.directory
 
     def open_spool(self) -> Spool:
-        return Spool(self.directory / "spool")
+        return Spool(self.directory / SPOOL_DIR)
 
     def open_repository(self, place: str) -> LogRepository:
         return open_log_repository(self.data, place)

@@ -61,7 +61,8 @@ class Pace(Struct, frozen=True):
     """How often an archiver reads the server's position, saves the log and expires old pieces.
 
     A piece that has grown keeps its earlier versions for `grace_s`. With `prune_s`, their space is
-    freed at that interval, instead of only when a base backup expires.
+    freed at that interval, instead of only when a base backup expires. With `counts_spool`, the
+    log is as safe in the spool as in the repository, because both outlive the server's host.
     """
 
     reading_s: float = 10.0
@@ -69,6 +70,7 @@ class Pace(Struct, frozen=True):
     retention_s: float = 3600.0
     grace_s: float = SUPERSEDED_GRACE_S
     prune_s: float = math.inf
+    counts_spool: bool = False
 
 
 # This suits a host whose log also streams to another host.
@@ -352,8 +354,8 @@ class Archiver:
         chain, state = self._spool.read_chain(), self._state
         if chain and (chain.place, chain.generation) == (state.place, state.generation):
             has_repository = not (self._saving.failures or self._retention.failures)
-            counts_spool = chain.place == DEFAULT_LOCATION and has_repository
-            protected = chain.find_protected_time(counts_spool=counts_spool)
+            counts_spool = self._pace.counts_spool or chain.place == DEFAULT_LOCATION
+            protected = chain.find_protected_time(counts_spool=counts_spool and has_repository)
             if protected and self._clock_offset_s is not None:
                 state = replace(state, until=protected + self._clock_offset_s)
         tasks = (self._saving, self._streaming, self._base_backups, self._retention)

@@ -37,6 +37,7 @@ from supervisor.backups.log_rules import SEGMENT_SIZE, Chain, Reading
 from supervisor.backups.log_timelines import name_segment
 from supervisor.backups.programs import ProgramRunner
 
+SPOOL_DIR: Final = "spool"  # In a data set's private directory.
 SEGMENT_FILE: Final = re.compile(r"[0-9A-F]{24}(\.partial)?")
 CATCH_UP_S: Final = 4.0
 CATCH_UP_POLL_S: Final = 0.3

@@ -20,6 +20,7 @@ from steadlib.errors import SteadError
 from steadlib.limits import MIB
 from steadlib.messages import to_plain
 from supervisor.backups.worker import (
+    copying,
     extracting,
     moving,
     postgresql_upgrade,
@@ -47,7 +48,7 @@ def read_task() -> AnyTask:
 def watch_stdin(task: AnyTask, stop: threading.Event) -> None:
     os.read(sys.stdin.fileno(), 1)
     stop.set()
-    if not isinstance(task, tasks.ArchiveLog | tasks.ServeCopies):
+    if not isinstance(task, tasks.ArchiveLog | tasks.ServeBackups | tasks.ServeCopies):
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
 
 
@@ -62,6 +63,10 @@ def run(task: AnyTask, stop: threading.Event) -> object:  # noqa: C901  One case
             result = restoring.read_generation(task)
         case tasks.ArchiveLog():
             saving.archive_log(task, stop)
+        case tasks.ServeBackups():
+            copying.serve_backups(task, stop)
+        case tasks.CopyBackups():
+            copying.copy_backups(task)
         case tasks.FetchLog():
             standby_log.fetch_log(task)
         case tasks.ListBackups():

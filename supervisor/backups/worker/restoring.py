@@ -38,7 +38,7 @@ from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
 from supervisor.backups.worker import replaced_data
-from supervisor.backups.worker.sources import Repositories, open_source
+from supervisor.backups.worker.sources import Repositories, open_source, save_copied_log
 from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
@@ -76,7 +76,9 @@ READ_ATTEMPTS_MAX: Final = 5
 @contextmanager
 def _open_repositories(task: ListBackups | ReadSettings | Stage) -> Iterator[Repositories]:
     if task.source is None:
-        yield Repositories(open_data_set(task).open_repository(get_place(task)))
+        repositories = Repositories(open_data_set(task).open_repository(get_place(task)))
+        save_copied_log(task.service, repositories)
+        yield repositories
     else:
         with open_source(task.source) as repositories:
             yield repositories

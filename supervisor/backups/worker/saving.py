@@ -37,6 +37,8 @@ from supervisor.model.backups.tasks import ArchiveLog, BackUp
 PACE: Final = Pace(
     reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0
 )
+# A copy host restores from its own spool too, so it can save less often.
+COPY_PACE: Final = Pace(counts_spool=True)
 
 
 def back_up(task: BackUp) -> None:
@@ -64,6 +66,7 @@ def back_up(task: BackUp) -> None:
                 collect_settings=lambda: settings,
                 archive=ServiceArchiveHost(data, place, task.generation, task.login),
                 archives_log=task.login is not None,
+                needs_dump=task.needs_dump,
                 test_command=f"stead backup --service {task.service} --test",
                 outdated_advice="if this fleet has been replaced, stop it; otherwise, run "
                 f"stead --on HOST svc accept-data {task.service}",
@@ -111,8 +114,11 @@ def _continue_history(data: DataSet, task: BackUp) -> None:
 
 def archive_log(task: ArchiveLog, stop: threading.Event) -> None:
     def find_server() -> ServerAddress:
+        if task.remote_release:
+            return ServerAddress(task.login.host, task.login.port, task.remote_release)
         return ServerAddress("", task.login.port, str(databases.find_package(task.service).ident))
 
     host = ServiceArchiveHost(open_data_set(task), get_place(task), task.generation, task.login)
     lease_file = host.directory / LEASE_FILE if task.has_lease else None
-    Archiver(host, find_server, PACE, lease_file).run(stop)
+    pace = COPY_PACE if task.remote_release else PACE
+    Archiver(host, find_server, pace, lease_file).run(stop)

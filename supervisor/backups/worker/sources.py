@@ -16,10 +16,11 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from steadlib.errors import NotFoundError
+from steadlib.errors import NotFoundError, SteadError
 from steadlib.files import make_dirs
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.repository import LogRepository
+from supervisor.backups.log_archive.spool import SPOOL_DIR, Spool
 from supervisor.backups.log_catalog import LOG_SUFFIX, LogEntry
 from supervisor.backups.restic import Repository
 from supervisor.backups.restic_program import find_restic
@@ -69,6 +70,21 @@ def _is_missing(repository: Repository) -> bool:
     return False
 
 
+def save_copied_log(service: str, repositories: Repositories) -> None:
+    """On a copy host, add the last commits from the spool to its archive, if that is possible."""
+    directory = get_private_dir(ROOT, service) / SPOOL_DIR
+    if not (repositories.backups.is_local and directory.exists()):
+        return
+    spool = Spool(directory)
+    with suppress(SteadError), spool.lock():
+        chain = spool.read_chain()
+        if chain is None or not (chain.server.host and chain.is_restorable):
+            return
+        address = locate_repository(ROOT, BackupSource(service=service, place=chain.place))
+        if address == repositories.backups.address:
+            spool.save(chain, repositories.log)
+
+
 @contextmanager
 def open_source(source: BackupSource) -> Iterator[Repositories]:
     """Yield a source's repositories. Their cache lasts only for the block."""
@@ -86,4 +102,6 @@ def open_source(source: BackupSource) -> Iterator[Repositories]:
             project_dir=Path(name),
             credentials=access.credentials,
         )
-        yield Repositories(repository, source.until, source.since)
+        repositories = Repositories(repository, source.until, source.since)
+        save_copied_log(source.service, repositories)
+        yield repositories

@@ -106,7 +106,7 @@ class ServiceArchiveHost(ArchiveHost):
         return super().read_password()
 
     def connect(self, address: ServerAddress) -> ProgramRunner:
-        # The server is on this host, but may listen on only one address. "" means loopback.
+        # A server on this host may listen on only one address. "" means loopback.
         return super().connect(replace(address, host=self.login.host if self.login else ""))
 
     def prepare_server(self, address: ServerAddress) -> None:

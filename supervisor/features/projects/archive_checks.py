@@ -12,11 +12,9 @@ import msgspec
 
 from supervisor.base import clock
 from supervisor.features.projects.copies import (
-    COPY_STATE_FILE,
     HEARTBEAT_FILE,
     PORT_TAKEN_FILE,
     Copy,
-    CopyState,
     build_copy,
     count_restored_backup,
 )
@@ -24,6 +22,7 @@ from supervisor.features.projects.project_checks import StoredProject
 from supervisor.features.projects.record import Record
 from supervisor.features.projects.services import get_archiver_name
 from supervisor.model.backups.backup_state import BackupState
+from supervisor.model.backups.copy_state import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import IncidentKind, Symptom

@@ -13,37 +13,15 @@ from msgspec.structs import replace
 
 from supervisor.features.projects.record import Record, Restore
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.backups.data_loss import FILES, DataLoss
+from supervisor.model.backups.copy_state import RECORDING_DELAY_S, STREAM_LAG_S, CopyState
+from supervisor.model.backups.data_loss import FILES, UPLOAD_LAG_S, DataLoss, choose_smallest
 from supervisor.model.backups.log_state import LogState
 
-__all__ = ["FILES", "DataLoss"]
+__all__ = ["FILES", "DataLoss", "choose_smallest"]
 
-COPY_STATE_FILE: Final = "copy.json"
 # A working archiver touches this file in the project's directory every few seconds.
 HEARTBEAT_FILE: Final = "archiver.alive"
 PORT_TAKEN_FILE: Final = "archiver.port-taken"  # This exists while the copy server cannot listen.
-# How far a working log archive lags behind, on the copy host and at a remote location.
-STREAM_LAG_S: Final = 2
-UPLOAD_LAG_S: Final = 60
-RECORDING_DELAY_S: Final = 30  # An archiver records its progress within this time.
-
-
-class CopyState(Struct, frozen=True, kw_only=True):
-    """The state of the backups on the copy host.
-
-    `saved` is the time of the newest complete backup of `generation`, and `dumped` that of the
-    newest one that does not need the log. `checked` is when the repository last passed a check.
-    """
-
-    generation: int = 0
-    saved: float = 0.0
-    dumped: float = 0.0
-    checked: float = 0.0
-    sequence: int = 0  # The number of the newest backup.
-    backup_ids: tuple[str, ...] = ()  # These include the earlier generations.
-    is_damaged: bool = False
-    problem: str = ""
-    advice: str = ""
 
 
 class Copy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -113,10 +91,6 @@ def _estimate(kind: str, copy: Copy, now_s: float) -> DataLoss:
         return DataLoss(data=kind)
     loss_s = max(0, round(now_s - saved_until))
     return DataLoss(data=kind, copy=copy.place, saved_until=saved_until, loss_s=loss_s)
-
-
-def choose_smallest(losses: Iterable[DataLoss]) -> DataLoss:
-    return min(losses, key=lambda loss: (loss.loss_s is None, loss.loss_s or 0))
 
 
 def has_copy(losses: Sequence[DataLoss]) -> bool:

@@ -37,6 +37,7 @@ from supervisor.model.backups.backup_state import (
 )
 
 PROBLEM_MAX: Final = 600  # A host publishes the problems of all its services in one fact.
+NOTES_SHOWN: Final = 3
 # A service's key and the access to the location are secrets of a group that has no members.
 KEYS_SERVICE: Final = "stead-backup"
 
@@ -148,7 +149,8 @@ def summarize_state(state: BackupState) -> BackupState:
     """Return the part of a state that other hosts need, which fits into a fact."""
     last_test = dict([*state.tests.items()][-1:])
     problem = shorten_line(state.problem, PROBLEM_MAX)
-    return replace(state, tests=last_test, expired=(), notes=(), problem=problem)
+    notes = tuple(shorten_line(note, PROBLEM_MAX) for note in state.notes[:NOTES_SHOWN])
+    return replace(state, tests=last_test, expired=(), notes=notes, problem=problem)
 
 
 def describe_problem(report: BackupReport, schedule: Schedule, now_s: float) -> str:

@@ -23,7 +23,7 @@ from msgspec import Meta, Struct
 
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.generations import choose_next_generation
-from supervisor.model.backups.tasks import RestorePoint, Stage
+from supervisor.model.backups.tasks import RestorePoint, Stage, TransferName
 
 FACT_PREFIX: Final = "data/"
 # This begins the token of a generation whose data does not continue that of the one before.
@@ -199,6 +199,53 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_separate: bool = False  # Whether these backups have only this host's own data.
     settings_digest: str = ""  # This identifies the secrets and the release in the last backup.
     log_problem: str = ""
+    is_log_current: bool = False
+
+
+class BackupsRequest(Struct, frozen=True, kw_only=True):
+    """A copy host's request for the backups on the member `source`, to be sent to `ip`."""
+
+    source: str
+    token: TransferName
+    ip: str
+
+
+class BackupsOffer(Struct, frozen=True, kw_only=True):
+    """Where the copy host whose request has this token can fetch the backups."""
+
+    token: TransferName
+    ip: str
+    port: int
+
+
+class LogOffer(Struct, frozen=True, kw_only=True):
+    """The PostgreSQL server from which a copy host can stream the log, and its package."""
+
+    ip: str
+    port: int
+    release: str
+    generation: Number
+
+
+class HeldCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a copy host has of one generation. core/backup_copy_rules.py defines the terms.
+
+    Attributes:
+        saved, dumped: The Unix times of its newest backup, and of the newest that needs no log.
+        log_until: The time that PostgreSQL's log reaches, unless that `is_streaming`.
+        is_shared: Whether it sees the writer's own directory, as on a network file system.
+        followed: The writer's `saved`, when all of its backups were last copied.
+    """
+
+    generation: Number = 0
+    saved: float = 0.0
+    dumped: float = 0.0
+    log_until: float = 0.0
+    is_streaming: bool = False
+    is_shared: bool = False
+    followed: float = 0.0
+    problem: Text = ""
+    failing_since: int = 0
 
 
 class Migration(StrEnum):
@@ -299,6 +346,10 @@ class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     offer: CopyOffer | None = None
     offer_problem: str = ""
     backup: BackupReport | None = None
+    backups_request: BackupsRequest | None = None
+    backups_offer: BackupsOffer | None = None
+    log_offer: LogOffer | None = None
+    held_copy: HeldCopy | None = None
     migration: Migration = Migration.NONE
     pause_request: PauseRequest | None = None
     pause_reply: PauseReply | None = None
@@ -375,6 +426,10 @@ class DataStatus(Struct, frozen=True, kw_only=True):
         failing_hosts: Those of them whose backups have a problem.
         place: Where the backups are stored, or "" if there are none.
         saved_by: The ID of the member that has made the newest backup, or "".
+        dumped: The time of the newest backup that does not need PostgreSQL's log.
+        is_log_current: Whether that log is arriving at `place`.
+        copies: What each reachable copy host has, by its member ID.
+        notes: The warnings of the last backup, such as a damaged upload.
         emptied_on: The names of the hosts on which it runs, although all of its files are gone.
         problem: Why the data or its backups cannot be relied on, or "".
     """
@@ -390,6 +445,17 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     place: str = ""
     saved: float = 0.0
     saved_by: str = ""
+    saved_generation: int = 0
+    dumped: float = 0.0
+    is_log_current: bool = False
     tested: float = 0.0
+    copies: dict[str, HeldCopy] = {}
+    notes: list[str] = []
     emptied_on: list[str] = []
     problem: str = ""
+
+    @property
+    def is_copied(self) -> bool:
+        """Whether a copy host has a backup of the current data."""
+        copies = (copy for copy in self.copies.values() if copy.generation == self.generation)
+        return not self.separate_hosts and any(copy.saved for copy in copies)

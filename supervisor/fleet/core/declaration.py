@@ -177,6 +177,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
             a rotation gives it a new name.
         services: The services that are backed up to `place`.
         is_declined: Whether the file has turned all backups off.
+        copy_role: The role of the hosts that keep a copy, if `place` is a directory.
     """
 
     place: str = ""
@@ -185,6 +186,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     access_name: str = ""
     services: tuple[str, ...] = ()
     is_declined: bool = False
+    copy_role: str = ""
 
 
 class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -34,7 +34,7 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback, ignore
 from supervisor.base.text import shorten_line
-from supervisor.fleet.core import backup_rules
+from supervisor.fleet.core import backup_copy_rules, backup_rules
 from supervisor.fleet.core.data_reports import (
     FIRST_GENERATION,
     BackupReport,
@@ -63,6 +63,7 @@ from supervisor.model.backups.backup_state import (
     STATE_FILE,
     BackupState,
 )
+from supervisor.model.backups.data_loss import UPLOAD_LAG_S
 from supervisor.model.backups.log_state import (
     LAG_MAX_S,
     LEASE_FILE,
@@ -93,6 +94,7 @@ SETTLE_S: Final = 5.0
 # The first one after a move, a takeover or a restore cannot, because the host has no other.
 HOST_SETTLE_S: Final = 60.0
 SAVED_DOCUMENTS: Final = ("certificates", "certificate/")
+LOOPBACK: Final = "127.0.0.1"
 ANY_ADDRESSES: Final = ("*", "0.0.0.0", "::")  # noqa: S104
 
 
@@ -119,7 +121,7 @@ def find_login(service: Service) -> ServerLogin | None:
     config: Mapping[str, Any] = rendering.context["cfg"]
     address = str(config.get("listen", "*")).split(",")[0].strip()
     return ServerLogin(
-        host="127.0.0.1" if address in ANY_ADDRESSES else address,
+        host=LOOPBACK if address in ANY_ADDRESSES else address,
         port=int(config["port"]),
         password=str(config.get("replication_password", "")),
     )
@@ -165,12 +167,15 @@ class ServiceBackups:
         seen: Situation | None,
         *,
         has_usable_data: bool,
+        keeps_key: bool,
     ) -> float:
         """Start or stop the work, and return the monotonic time of the next step."""
         backups = view.declaration.backups
         if service is None or not view.backup_place:
             self.stop()
-            if self._may_have_access and not (self._backup.is_running or self._archiver.is_running):
+            if keeps_key or self._backup.is_running or self._archiver.is_running:
+                self._may_have_access = True
+            elif self._may_have_access:
                 self._delete_access()
             self.report = backup_rules.build_former_report(self._read_state(), view.backup_place)
             self._responsible_since = 0.0
@@ -321,18 +326,28 @@ class ServiceBackups:
             is_separate=self._is_separate,
             settings_digest=view.records.get(self._name).settings_digest,
             log_problem=self._describe_log_problem() if archives_log else "",
+            is_log_current=archives_log and self._is_log_current(view),
         )
         if not own.is_responsible or own.is_separate:
             return own
         others = (report.backup for report in view.read_reports(self._name).values())
         return backup_rules.inherit(own, filter(None, others))
 
+    def _read_log_state(self) -> LogState:
+        with suppress(OSError, ValueError, InputError):
+            return LogState.from_wire(json.loads((self._directory / LOG_STATE_FILE).read_bytes()))
+        return LogState()
+
+    def _is_log_current(self, view: RingView) -> bool:
+        state, held = self._read_log_state(), view.records.get(self._name).held or FIRST_GENERATION
+        is_same = (state.place, state.generation) == (view.backup_place, held.number)
+        return self.is_responsible and is_same and abs(clock.wall() - state.until) <= UPLOAD_LAG_S
+
     def _describe_log_problem(self) -> str:
-        now_s, state = clock.wall(), LogState()
+        now_s = clock.wall()
         if not self._responsible_since or now_s - self._responsible_since < LAG_MAX_S:
             return ""
-        with suppress(OSError, ValueError, InputError):
-            state = LogState.from_wire(json.loads((self._directory / LOG_STATE_FILE).read_bytes()))
+        state = self._read_log_state()
         if state.is_current(now_s) or (state.is_saving_base and not state.problem):
             return ""
         problem = self._archiver.problem or state.problem or "the archive is behind"
@@ -420,6 +435,7 @@ class ServiceBackups:
             is_scheduled=is_scheduled,
             test=test,
             may_expire=may_expire,
+            needs_dump=backup_copy_rules.needs_dump(view.read_copies().values()),
             saved=state.saved,
             saved_generation=state.generation,
             tested=state.tested,

@@ -26,11 +26,12 @@ from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.base.condition import ChangeWatch
 from supervisor.base.part import HostPart
-from supervisor.fleet.core import backup_rules
+from supervisor.fleet.core import backup_copy_rules, backup_rules
 from supervisor.fleet.core.data_reports import (
     FACT_PREFIX,
     DataReport,
     DataStatus,
+    HeldCopy,
     Migration,
 )
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
@@ -333,7 +334,8 @@ class DataKeeper(HostPart, DataGuard):
         )
         members = (self._host.ring.members.get(bytes.fromhex(key)) for key in emptied)
         emptied_on = sorted(member.announcement.name for member in members if member is not None)
-        problem = problems.get(last_host, "")
+        copies = view.read_copies()
+        problem = problems.get(last_host, "") or self._describe_copy_problem(copies)
         if emptied_on:
             problem = (
                 f"its files on {summarize_names(emptied_on)} are gone, so it will not start again "
@@ -351,7 +353,19 @@ class DataKeeper(HostPart, DataGuard):
             place=view.backup_place,
             saved=last.state.saved if last else 0.0,
             saved_by=saved_by,
+            saved_generation=last.state.generation if last else 0,
+            dumped=last.state.dumped if last else 0.0,
+            is_log_current=bool(backup_host) and states[backup_host].is_log_current,
             tested=last.state.tested if last else 0.0,
+            copies=copies,
+            notes=list(last.state.notes) if last else [],
             emptied_on=emptied_on,
             problem=problem,
         )
+
+    def _describe_copy_problem(self, copies: Mapping[str, HeldCopy]) -> str:
+        for member_id, copy in copies.items():
+            if problem := backup_copy_rules.find_lasting_problem(copy, clock.wall()):
+                name = self._host.leases.get_member_name(bytes.fromhex(member_id))
+                return f"the copy of its backups on {name} is behind: {problem}"
+        return ""

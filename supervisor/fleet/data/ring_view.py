@@ -16,12 +16,13 @@ from msgspec import Struct
 
 from supervisor.api.host import Host
 from supervisor.fleet import role_key
-from supervisor.fleet.core import backup_rules, host_reports
+from supervisor.fleet.core import backup_copy_rules, backup_rules, host_reports
 from supervisor.fleet.core.data_reports import (
     FIRST_GENERATION,
     CopyRequest,
     DataReport,
     Generation,
+    HeldCopy,
     Home,
     SharePlace,
 )
@@ -159,6 +160,17 @@ class RingView:
         """Return the believed reports, including this host's own."""
         own = self.records.own_reports.get(name, DataReport())
         return {**self.read_reports(name), self.own_id: own}
+
+    def read_copies(self) -> dict[str, HeldCopy]:
+        """Return what the reachable copy hosts have. They need no permit to run the service."""
+        reports = {**self.records.read_reports(self.name)}
+        reports[self.own_id] = self.records.own_reports.get(self.name, DataReport())
+        return {
+            member_id: copy
+            for member_id in backup_copy_rules.choose_copy_hosts(self.declaration, self.name)
+            if self.is_reachable(member_id)
+            if (copy := reports.get(member_id, DataReport()).held_copy) is not None
+        }
 
     def list_switched_members(self) -> set[str]:
         """Return the hosts whose data directory has the latest generation."""

@@ -60,6 +60,8 @@ from supervisor.fleet.core.data_start_rules import (
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.core.restore_rules import PartAction, can_be_undone, is_primary
 from supervisor.fleet.data import checkpoints, observer
+from supervisor.fleet.data.backup_copy import BackupCopy
+from supervisor.fleet.data.backup_offers import BackupOffers
 from supervisor.fleet.data.backup_scheduler import ServiceBackups, read_location
 from supervisor.fleet.data.client_pause import ClientPause, PausedClient
 from supervisor.fleet.data.directory_mark import read_mark, write_mark
@@ -107,6 +109,8 @@ class ServiceData:
         self._host, self._name, self._read_view, self._wake = host, name, read_view, wake
         self._service_name = name.partition(".")[0]
         self.backups = ServiceBackups(host, name, wake)
+        self._offers = BackupOffers(host, name, wake)
+        self._copy = BackupCopy(host, name, read_view, wake)
         self._standby_log = StandbyLog(host, name, wake)
         self._migrator = Migrator()
         self._client_pause = ClientPause(read_view, wake)
@@ -153,6 +157,8 @@ class ServiceData:
 
     def close(self) -> None:
         self.backups.stop()
+        self._offers.stop()
+        self._copy.stop()
         self._standby_log.stop()
         self.shared.close()
         self.planned_restart.cancel()
@@ -174,6 +180,10 @@ class ServiceData:
             offer=self._handover.offer if self._handover else None,
             offer_problem=self._handing_over.problem,
             backup=self.backups.report,
+            backups_request=self._copy.request,
+            backups_offer=self._offers.backups,
+            log_offer=self._offers.log,
+            held_copy=self._copy.report,
             migration=self._migrator.status,
             pause_request=self._client_pause.request,
             pause_reply=self._own_pause.build_reply(self.service),
@@ -232,9 +242,7 @@ class ServiceData:
         # Without a situation, the service has either not been prepared, or needs no protection.
         is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
         is_usable = is_usable and not self._part.delays_backups(view)
-        backup_at = self.backups.step(view, service, seen, has_usable_data=is_usable)
-        login = self.backups.find_archive_login(view, service) if service is not None else None
-        due_at = min(due_at, self._standby_log.step(view, service, login))
+        backup_at = self._step_backups(view, seen, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at, share_at)
         migration_at = self._migrator.step(view, service)
         if service is not None and self._migrator.status is Migration.FAILED:
@@ -244,6 +252,17 @@ class ServiceData:
         return min(
             due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
         )
+
+    def _step_backups(
+        self, view: RingView, seen: Situation | None, *, has_usable_data: bool
+    ) -> float:
+        service, copy_at = self.service, self._copy.step(view)
+        backup_at = self.backups.step(
+            view, service, seen, has_usable_data=has_usable_data, keeps_key=self._copy.needs_key
+        )
+        login = self.backups.find_archive_login(view, service) if service is not None else None
+        offer_at = self._offers.step(view, service if self.backups.is_responsible else None, login)
+        return min(copy_at, backup_at, offer_at, self._standby_log.step(view, service, login))
 
     def _must_switch_unasked(self, view: RingView) -> bool:
         """Return whether a switch is due although the service cannot ask to be admitted."""

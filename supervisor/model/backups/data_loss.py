@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final
 
@@ -11,6 +12,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from steadlib.cli.duration import describe_duration
 
 FILES: Final = "files"  # The kind of data that includes SQLite databases and the settings.
+UPLOAD_LAG_S: Final = 60  # How far a working log archive at a remote location lags behind.
 
 
 class DataLoss(Struct, frozen=True, kw_only=True):
@@ -44,3 +46,7 @@ class DataLoss(Struct, frozen=True, kw_only=True):
             return f"{self.title}: {self.extent} (no copy)"
         age = f"{describe_duration(self.loss_s)} ago, " if self.saved_until else ""
         return f"{self.title}: {self.extent} ({age}copy at {self.copy})"
+
+
+def choose_smallest(losses: Iterable[DataLoss]) -> DataLoss:
+    return min(losses, key=lambda loss: (loss.loss_s is None, loss.loss_s or 0))

@@ -156,6 +156,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     is_scheduled: bool
     test: bool = False
     may_expire: bool = True
+    needs_dump: bool = False  # Whether it is copied to a host that lacks PostgreSQL's log.
     saved: float = 0.0
     saved_generation: int = 0
     tested: float = 0.0
@@ -177,6 +178,25 @@ class ArchiveLog(Task[None], frozen=True, kw_only=True):
     generation: int
     login: ServerLogin
     has_lease: bool = False  # Whether the supervisor renews the lease file, because it leads.
+    remote_release: str = ""  # On a copy host, the package of the server, which is on another host.
+
+
+class ServeBackups(Task[None], frozen=True, kw_only=True):
+    """Serve the backups to a copy host until stdin is closed. `token` is that of its request."""
+
+    token: TransferName
+    ip: str
+    port: int
+    client_ip: str
+
+
+class CopyBackups(Task[None], frozen=True, kw_only=True):
+    """Add the backups that another host serves to this host's own directory at the location."""
+
+    token: TransferName
+    ip: str
+    port: int
+    generation: int
 
 
 class FetchLog(Task[None], frozen=True, kw_only=True):
@@ -384,6 +404,8 @@ AnyTask = (
     | ReadCheckpoint
     | ReadGeneration
     | ArchiveLog
+    | ServeBackups
+    | CopyBackups
     | FetchLog
     | ReadUsage
     | ListBackups

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.lab.deployments import FAST_ROLLOUT
+from tests.support.lab.databases import create_stateful_project, query
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(900)]
 
@@ -99,3 +101,33 @@ def test_an_application_without_files_gets_its_variables_back(ann: Laptop, lab: 
 
     assert ann.run("run", "printenv", "MOOD").stdout == "calm\n"
     assert ann.json("releases")[0]["command"] == "restore"
+
+
+def test_the_second_host_has_the_data_after_the_loss_of_the_first(ann: Laptop, lab: Lab) -> None:
+    first, second = lab.boot(2)
+    ann.env["STEAD_PROJECT_ENGINE"] = "fleet"
+    create_stateful_project(ann, "postgresql", has_files=False)
+    lab.point_dns(DOMAIN, first, second)
+    ann.stead("up", *format_host_options([first, second]))
+    ann.stead("set", "MOOD=calm")
+    streamed = {"data": "postgresql", "copy": second, "saved_until": None, "loss_s": 2}
+    until(
+        "the log is copied",
+        lambda: ann.json("status")["data_at_risk"][:1] == [streamed],
+        within_s=180,
+        interval_s=5,
+    )
+    status = ann.json("status")
+    assert [loss["copy"] for loss in status["data_at_risk"]] == [second, second]
+    assert "copy" not in {item["kind"] for item in status["checks"] if item["result"] != "passed"}
+    assert query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'last' AS text") == ""
+
+    lab.power_off(first)
+    lab.point_dns(DOMAIN, second)
+    status = ann.json("status", code=Exit.PROBLEM_FOUND)
+    assert [loss["copy"] for loss in status["data_at_risk"]] == [second, second]
+    ann.stead("restore", f"--host={second}", "--yes")
+
+    assert query(lab, second, "SELECT text FROM notes") == "last"
+    assert lab.get(second, DOMAIN, secure=False) == "calm"
+    ann.stead("backup", "--test")

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Final
 
 from stead.hosts.preflight import PROGRAM
-from stead.project.agent.archiver.copier import Copier, Source
 from stead.project.agent.backup_and_restore.archive_host import ProjectArchiveHost
 from stead.project.agent.backup_and_restore.backups import open_data_set
 from stead.project.agent.projects import ensure_project_dir, load_record
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, SteadError
+from supervisor.backups.copier import Copier, Source
 from supervisor.backups.log_archive.archiver import Archiver as LogArchiver
 from supervisor.backups.log_rules import ServerAddress
 from supervisor.backups.programs import run_guarded

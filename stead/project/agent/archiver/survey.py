@@ -7,7 +7,6 @@ import shutil
 import socket
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 from hart.runtime.local_files import NON_DATA_ENTRIES
 from stead.project.agent.backup_and_restore.backups import open_data_set
@@ -18,9 +17,8 @@ from steadlib.errors import ConflictError
 from supervisor.backups.disk_guard import compute_reserve
 from supervisor.features.projects.services import list_possible_servers
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.backups.copy_state import COPY_PORTS
 from supervisor.model.storage.project_paths import PROJECTS_DIR
-
-COPY_PORTS: Final = range(9641, 9900)  # Each project on a data host takes one.
 
 
 def survey_copy(request: SurveyCopy) -> CopySurvey:

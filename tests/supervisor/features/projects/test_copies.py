@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from steadlib.schedules.schedule import Schedule
 from supervisor.features.projects.checks import build_lost_host_check, check_copies
 from supervisor.features.projects.copies import (
-    CopyState,
     build_copy,
     count_restored_backup,
     estimate_losses,
 )
 from supervisor.features.projects.record import Member, Record, Restore
 from supervisor.model.backups.backup_state import DAY_S, BackupState
+from supervisor.model.backups.copy_state import CopyState
 from supervisor.model.backups.log_state import LogState
 from supervisor.model.verdict import Level
 

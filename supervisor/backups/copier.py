@@ -16,9 +16,10 @@ from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from steadlib.cli.console import say, warn
-from steadlib.errors import DeniedError, SteadError, StorageError, UnavailableError
+from steadlib.errors import DeniedError, NotFoundError, SteadError, StorageError, UnavailableError
 from steadlib.files import make_dirs, write_atomic
 from steadlib.http.connection import create_connection
 from steadlib.limits import MIB
@@ -29,8 +30,8 @@ from supervisor.backups.restic import Repository
 from supervisor.backups.retention import choose_expired, choose_missing, is_maintenance_due
 from supervisor.backups.snapshots import Snapshot
 from supervisor.base import clock
-from supervisor.features.projects.copies import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.backup_state import DAY_S
+from supervisor.model.backups.copy_state import COPY_STATE_FILE, CopyState
 from supervisor.model.settings import format_listen_address
 
 REQUEST_TIMEOUT_S: Final = 10.0
@@ -74,9 +75,9 @@ class Source(Struct, frozen=True):
                         raise DeniedError(subject, "has a different backup key", next="stead up")
                     return msgspec.json.decode(response.read(SUMMARY_MAX), type=Summary)
         except (OSError, HTTPException, msgspec.DecodeError) as error:
-            advice = f"allow TCP port {self.port} between the addresses of the project's hosts"
+            advice = f"allow TCP port {self.port} between the addresses of the hosts"
             if isinstance(error, ConnectionRefusedError):
-                advice = f"if the data host's archiver is running, {advice}"
+                advice = f"if the data host is serving its backups, {advice}"
             raise UnavailableError(subject, f"does not respond ({error})", next=advice) from error
 
 
@@ -133,24 +134,41 @@ class Copier:
             self._retry_s = RETRY_MIN_S
             self._update(problem="", advice="")
 
+    def use_place(self, place: str, *, is_shared: bool) -> None:
+        """Forget the state of a copy at another place."""
+        if (self.state.place, self.state.is_shared) != (place, is_shared):
+            self._update(**asdict(CopyState(place=place, is_shared=is_shared)))
+
+    def copy_missing(self, source: Source, summary: Summary, generation: int) -> None:
+        """Copy any new backups, or raise an error that does not reveal the source's password."""
+        if not summary.snapshots:
+            raise NotFoundError(f"the data host at {source.authority}", "has no backups")
+        try:
+            self._synchronize(source, summary, generation)
+        except SteadError as error:
+            if source.redact(str(error)) == str(error):
+                raise
+            cause = f"has failed: {source.redact(str(error))}"
+            raise UnavailableError("the copy", cause, next=error.next) from None
+
     def _list_files(self) -> dict[str, int]:
         return repository_server.list_files(Path(self.target.address, "snapshots"))
 
     def _synchronize(self, source: Source, summary: Summary, generation: int) -> None:
-        copies = self._read_copies(generation)
+        copies = self.read_copies(generation)
         if not summary.snapshots:
             return
         self.target.unlock()
         if self.state.is_damaged:  # New copies would refer to the damaged files.
             self._maintain(copies, summary, is_urgent=False)
-            copies = self._read_copies(generation)
+            copies = self.read_copies(generation)
         originals = replace(self.target, address=source.restic_address).list_snapshots()
         # A backup may have been copied just before the job marked it as incomplete.
         incomplete_ids = {snapshot.id for snapshot in originals if not snapshot.is_complete}
         for snapshot in copies:
             if snapshot.is_complete and snapshot.id in incomplete_ids:
                 self.target.mark_incomplete(snapshot)
-                copies = self._read_copies(generation)
+                copies = self.read_copies(generation)
         self._unreadable_at = {
             key: at for key, at in self._unreadable_at.items() if clock.now() - at < DAY_S
         }
@@ -189,12 +207,12 @@ class Copier:
 
     def _confirm_copy(self, snapshot: Snapshot, generation: int) -> list[Snapshot]:
         """Return all copies, or raise UnavailableError if restic has skipped this backup."""
-        copies = self._read_copies(generation)
+        copies = self.read_copies(generation)
         if all(copy.id != snapshot.id for copy in copies):
             raise UnavailableError(f"backup {snapshot.id}", "could not be read")
         return copies
 
-    def _read_copies(self, generation: int) -> list[Snapshot]:
+    def read_copies(self, generation: int) -> list[Snapshot]:
         """List the copies, and record how far they reach."""
         try:
             copies = self.target.list_snapshots() if self._list_files() else []

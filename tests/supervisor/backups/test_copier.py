@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stead.project.agent.archiver.copier import Copier, Source
 from steadlib.errors import DeniedError, UnavailableError
 from supervisor.backups import disk_guard
+from supervisor.backups.copier import Copier, Source
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.repository_server import CopyServer, format_authorization
 from supervisor.backups.restic import Repository
