@@ -70,7 +70,8 @@ def measure(name: str, args: argparse.Namespace) -> list[Timing]:
             hosts = network.boot(args.hosts)
             network.point_dns(domain, *hosts)
             network.delay_ssh(args.latency_ms)
-            laptop = Laptop(network, release.absolute(), directory / "laptop").create(name)
+            laptop = Laptop(network, release.absolute(), directory / "laptop")
+            laptop.create(name, "check-from-outside = false\n")  # SSH has a proxy command.
             timings = [time_up(laptop, *format_host_options(hosts), f"--domain={domain}", *options)]
             for _ in range(args.changes):
                 laptop.commit(file, response, f"{response}1")

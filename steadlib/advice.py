@@ -34,6 +34,7 @@ PROJECT_PHRASES: Final = (
     ),
     (r"; or to deploy without them, add --rebuild SERVICE", ""),
     (r"and use --rebuild SERVICE", "and run stead up"),
+    (r"remove its limits from \[service\.SERVICE\]", "remove memory and cpu from stead.toml"),
     (r"give it a role with one host", "use one host"),
     (r'set shared-data = "/MOUNT/POINT" if its hosts share storage such as NFS, or ', ""),
     (r"name one that can, as in builder = \S+ in \[fleet\]", "stead up --builder USER@HOST"),

@@ -197,7 +197,7 @@ class Executor:
                 self.status = check_requirements(self._ring, step.fleet, self.revision, step.wait_s)
             case plan_steps.VisitFromOutside():
                 assert self.status is not None
-                check_visits(self._ring, self.status, self.revision)
+                check_visits(self._ring, self.status, self.revision, is_first=step.is_first)
             case plan_steps.AwaitOperators():
                 await_operators(self._ring)
             case _:

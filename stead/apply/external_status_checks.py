@@ -52,7 +52,7 @@ def lacks_verdict(status: FleetStatus) -> bool:
     return bool(status.groups) and not status.requirements
 
 
-def add_visits(status: FleetStatus, *, has_logins: bool) -> FleetStatus:
+def add_visits(status: FleetStatus, *, has_logins: bool, may_lack_dns: bool = False) -> FleetStatus:
     if lacks_verdict(status):  # Such a host names no place to visit.
         return _extend(status, [NO_VERDICT], [])
     entrances = status.entrances
@@ -61,7 +61,7 @@ def add_visits(status: FleetStatus, *, has_logins: bool) -> FleetStatus:
     from stead.apply.outside.visits import visit_balancer, visit_fleet  # This import is slow.
 
     verdicts = [visit_balancer(entrances.balancer_url)] if entrances.balancer_url else []
-    verdicts.append(visit_fleet(entrances, has_logins=has_logins))
+    verdicts.append(visit_fleet(entrances, has_logins=has_logins, may_lack_dns=may_lack_dns))
     for verdict in verdicts:
         status = _extend(status, verdict.list_problems(), verdict.list_rows())
     return status

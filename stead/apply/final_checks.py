@@ -9,7 +9,6 @@ An *unmet* requirement has either failed, as an unhealthy service has, or could 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import filterfalse
 from typing import Final
 
 from stead.apply.external_status_checks import NO_VERDICT, add_visits, lacks_verdict
@@ -22,7 +21,7 @@ from stead.plan.unconfirmed_operators import list_unconfirmed_hosts
 from steadlib.cli.console import warn
 from steadlib.errors import ServiceError, UnavailableError
 from supervisor.base.domain_names import can_be_certified
-from supervisor.fleet.core.owners import FLEET_FILE, describe_revision
+from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.core.status_types import Problem
 from supervisor.fleet.messages import CheckFleetStatus, FleetStatus
 from supervisor.health.core.observations import ProblemKind
@@ -47,9 +46,9 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
         # The certificate may have been issued just now, and be on its way to the proxies.
         status = ring.send(CheckFleetStatus(wait_s=wait_s))
     for problem in status.problems:
-        if problem.kind == ProblemKind.NOTICE or _is_tolerated(problem, ring.owner):
+        if problem.kind == ProblemKind.NOTICE:
             _warn_about(problem)
-    unmet = [item for item in _list_unmet(status) if not _is_tolerated(item, ring.owner)]
+    unmet = _list_unmet(status)
     if certificate_error and unmet and not is_failure(unmet[0]):
         raise certificate_error
     if unmet:
@@ -57,18 +56,16 @@ def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: floa
     return status
 
 
-def check_visits(ring: Ring, status: FleetStatus, revision: int) -> None:
+def check_visits(ring: Ring, status: FleetStatus, revision: int, *, is_first: bool) -> None:
     """Raise an error, as `check_requirements` does, unless this machine reaches the fleet.
 
-    A project is often deployed through a jump host, or before its DNS records exist. A visit that
-    cannot be made is only a warning for it.
+    `is_first` says that no site has served before, so that the DNS records may be yet to come.
     """
-    unmet = _list_unmet(add_visits(status, has_logins=ring.client.has_logins))
-    if ring.owner != FLEET_FILE:
-        for problem in filterfalse(is_failure, unmet):
+    visited = add_visits(status, has_logins=ring.client.has_logins, may_lack_dns=is_first)
+    for problem in visited.problems:
+        if problem.kind == ProblemKind.NOTICE and problem not in status.problems:
             _warn_about(problem)
-        unmet = [item for item in unmet if is_failure(item) and not _is_tolerated(item, ring.owner)]
-    if unmet:
+    if unmet := _list_unmet(visited):
         raise _build_error(unmet, describe_revision(ring.owner, revision))
 
 
@@ -85,11 +82,6 @@ def await_operators(ring: Ring) -> None:
         next_step="start an unreachable host, or remove it with stead host remove HOST, and apply "
         "the file again; for any other, see stead ring operators",
     )
-
-
-def _is_tolerated(problem: Problem, owner: str) -> bool:
-    """Return whether a failure leaves a deployment successful, as a project's failed job does."""
-    return owner != FLEET_FILE and problem.kind == ProblemKind.JOB_FAILED
 
 
 def _warn_about(problem: Problem) -> None:

@@ -241,6 +241,8 @@ class FinishCloudStack(Struct, frozen=True, kw_only=True):
 class VisitFromOutside(Struct, frozen=True, kw_only=True):
     """Require that this machine reaches the fleet's domains and published ports."""
 
+    is_first: bool = False  # Whether none of its sites has served before.
+
 
 class AwaitOperators(Struct, frozen=True, kw_only=True):
     """Require that the hosts have the ring's operators.

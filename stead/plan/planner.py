@@ -220,9 +220,14 @@ def _plan_ending(inputs: PlanInputs) -> Iterator[Step]:
         yield plan_steps.CheckRequirements(fleet=inputs.fleet, wait_s=inputs.wait_s)
         if inputs.has_cloud_stack:  # Its load balancer must be ready before the visits.
             yield plan_steps.FinishCloudStack()
-        yield plan_steps.VisitFromOutside()
+        yield plan_steps.VisitFromOutside(is_first=not _has_serving_site(inputs.state))
     if _list_lock_drift(inputs):
         yield plan_steps.AwaitOperators()
+
+
+def _has_serving_site(state: RingState) -> bool:
+    names = (name for name, site in state.fleet.declaration.sites.items() if site.domains)
+    return any(state.get_group(state.get_declared_group(name)).serving for name in names)
 
 
 def _list_lock_drift(inputs: PlanInputs) -> list[str]:

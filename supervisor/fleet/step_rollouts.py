@@ -47,6 +47,7 @@ from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.fleet.core.change import Change, GroupStep, StepProgress
 from supervisor.fleet.core.declaration import DeclaredData, parse_spec
 from supervisor.fleet.core.owners import describe_revision
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.model.groups.config import ConfigId
@@ -133,11 +134,20 @@ class StepRollouts:
         if target == fallback:
             # This can only revert an unfinished rollout. `urgent` ignores freezes and windows.
             rollout = replace(rollout, urgent=True)
+        elif self._is_rollback():
+            rollout = replace(rollout, urgent=True)
         elif rollout.policy.approve and target.release != fallback.release:
             hint = f"stead rollout resume {self._group}"
             reason = f"{target.release} requires manual approval: {hint}"
             rollout = rollout.with_command(reason, mode=Mode.PAUSED)
         await self._write(rollout)
+
+    def _is_rollback(self) -> bool:
+        """Return whether the change is a project's `stead rollback`, which nothing may delay."""
+        return any(
+            entry.revision == self._change.revision and entry.command is Command.ROLLBACK
+            for entry in self._view.content.entries
+        )
 
     async def _choose_release(
         self, spec: ServiceSpec | None, good_release: Ident | None

@@ -59,8 +59,10 @@ class FleetSymptoms(SymptomSource):
         peers = (
             host.ring.members.get(bytes.fromhex(member_id)) for member_id in others[:PEERS_MAX]
         )
-        has_tls = any(item.certificates != "none" for item in users)
-        keys = ("https-port", "http-port") if has_tls else ("http-port",)
+        # A closed HTTP port is no outage for sites with HTTPS.
+        keys = sorted(
+            {"http-port" if item.certificates == "none" else "https-port" for item in users}
+        )
         ports = [
             WebPort(PROXY_GROUP, peer, port)
             for peer in peers

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from steadlib.linux.service_user import needs_root
 from supervisor.api.host import Host
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration
-from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.health.process_checks import build_row, is_up, report
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.service.instance import Service
@@ -53,11 +54,12 @@ def check_tunnel(
         yield Finding(Kind.FAILED, f"the private network is broken: {problem.cause}", "", advice)
 
 
-def check_confinement(service: Service, owner: str) -> Iterator[Finding]:
+def check_confinement(service: Service) -> Iterator[Finding]:
     if service.spec.limits:
-        # A project also deploys to hosts without cgroups, where its limits are only at risk.
-        kind = Kind.FAILED if owner == FLEET_FILE else Kind.NOTICE
-        yield from (report(kind, text, service) for text in build_row(service).less)
+        opt_out = f"to run without them, remove its limits from [service.{service.name}]"
+        for text in build_row(service).less:
+            finding = report(Kind.FAILED, text, service)
+            yield replace(finding, next_step=f"{finding.next_step}; or, {opt_out}")
     prepared = service.run.prepared
     # The firewall's check covers a supervisor that is not root.
     if not service.spec.isolate or prepared is None or not service.host.can_switch_user:

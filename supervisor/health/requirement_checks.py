@@ -137,7 +137,7 @@ class HostChecks:
         if need is Need.PORTS:
             return port_checks.check_addresses(service, self._listeners)
         assert need is Need.CONFINEMENT, need
-        return isolation_checks.check_confinement(service, self._declaration.owner)
+        return isolation_checks.check_confinement(service)
 
     def _list_services(self) -> list[Service]:
         names = self._declaration.list_services(self._roles)

@@ -45,6 +45,16 @@ def report_closed_port(host: str, port: int, error: str, *, is_certain: bool) ->
     return _object(reason, advice, host=host, is_certain=is_certain)
 
 
+def report_closed_redirect(host: str, port: int, error: str) -> Observation:
+    """Report the closed HTTP port of sites that all have HTTPS. That is only a risk."""
+    reason = (
+        f"port {port} cannot be reached from this machine ({error}), and redirects and "
+        "certificates need it"
+    )
+    advice = f"allow TCP port {port} in the provider's firewall and in that of the host"
+    return Observation(kind=ProblemKind.NOTICE, host=host, reason=reason, next_step=advice)
+
+
 def report_closed_balancer(url: str, error: str, *, is_certain: bool) -> Observation:
     reason = f"the load balancer at {url} cannot be reached from this machine ({error})"
     return _object(reason, "check its listeners and its security group", is_certain=is_certain)
@@ -60,6 +70,13 @@ def report_unresolved(site: PublicSite, *, is_certain: bool) -> Observation:
     reason = f"{site.domain} has no address in DNS"
     advice = f"add a DNS record that points {site.domain} to the hosts"
     return _object(reason, advice, is_certain=is_certain)
+
+
+def report_awaited_record(site: PublicSite) -> Observation:
+    """Report a new site that all of its hosts serve, and that only lacks its DNS record."""
+    reason = f"{site.domain} has no address in DNS yet, so visitors cannot find it"
+    advice = f"add a DNS record that points {site.domain} to the hosts"
+    return Observation(kind=ProblemKind.NOTICE, reason=reason, next_step=advice)
 
 
 def judge_host_response(site: PublicSite, host: str, response: Response) -> Observation | None:

@@ -9,6 +9,8 @@ has one. `has_front` says that a load balancer or a CDN is in front of the hosts
 
 Each visit results in an *objection*, or in None if it has succeeded. An objection that is not
 `is_certain` may be due to this machine's network, and counts as unverified instead of failed.
+Two objections are only risks: a closed HTTP port that would only redirect, and the missing DNS
+record of a first deployment whose hosts all respond at the addresses of their logins.
 """
 
 from __future__ import annotations
@@ -51,9 +53,24 @@ class Route(Struct, frozen=True, kw_only=True):
     is_private: bool = False  # Whether visitors may well use another address.
 
 
-def visit_fleet(entrances: Entrances, *, has_logins: bool) -> Verdict:
+def visit_fleet(entrances: Entrances, *, has_logins: bool, may_lack_dns: bool = False) -> Verdict:
     """Make the visits. `has_logins` says that this machine reaches the hosts over SSH."""
-    return _judge(Visits(entrances, has_logins=has_logins).run())
+    results = Visits(entrances, has_logins=has_logins).run()
+    if may_lack_dns:
+        results |= _excuse_missing_records(entrances, results)
+    return _judge(results)
+
+
+def _excuse_missing_records(entrances: Entrances, results: Results) -> Results:
+    """Return a risk for each site that DNS lacks, if each of its hosts has passed its visit."""
+    passed = {requirement for requirement, objection in results.items() if objection is None}
+    excused: Results = {}
+    for site in entrances.sites:
+        by_dns = Requirement(Need.VISIT, site.group, topic=site.domain)
+        is_served = all(replace(by_dns, host=host) in passed for host in site.hosts)
+        if is_served and results.get(by_dns) and not visitor.resolve(site.domain):
+            excused[by_dns] = response_rules.report_awaited_record(site)
+    return excused
 
 
 def visit_balancer(url: str) -> Verdict:
@@ -70,6 +87,14 @@ def _judge(results: Results) -> Verdict:
     now = clock.wall()
     # A success is reported as the time at which it was observed.
     return judge_visits({key: result or now for key, result in results.items()}, now)
+
+
+def _rank(objection: Observation | None) -> tuple[bool, bool]:
+    return _is_failure(objection), objection is not None
+
+
+def _is_failure(objection: Observation | None) -> bool:
+    return objection is not None and objection.need is not None
 
 
 def find_route(entry: str) -> str:
@@ -129,7 +154,7 @@ class Visits:
             return results  # The fleet runs on this machine alone.
         for site_results in map_concurrently(entrances.sites, self._visit_by_dns):
             results |= site_results
-        fronted = {item.topic for item, objection in results.items() if objection is None}
+        fronted = {item.topic for item, objection in results.items() if not _is_failure(objection)}
         for host_results in map_concurrently(
             self._routes, lambda host: self._visit_host(host, fronted)
         ):
@@ -159,7 +184,7 @@ class Visits:
         usable = set(filter(visitor.has_route, addresses)) or addresses
         others = sorted(usable - covered)[:ADDRESSES_MAX]
         objections = map_concurrently(others, lambda address: self._visit_address(site, address))
-        return {requirement: next(filter(None, objections), None)} if others else {}
+        return {requirement: max(objections, key=_rank)} if others else {}
 
     def _visit_address(self, site: PublicSite, address: str) -> Observation | None:
         entrances = self._entrances
@@ -170,14 +195,10 @@ class Visits:
             response = request(address, url)
             if not response.error:
                 break
-        needs_both_ports = site.fingerprint and not entrances.has_front
-        is_http_untried = needs_both_ports and not response.error
-        if is_http_untried and (error := visitor.try_connection(address, entrances.http_port)):
-            response = Response(error=f"port {entrances.http_port}: {error}")
         hosts = (entrances.hosts[label] for label in site.hosts)
         is_own = any(address in (host.address, *host.other_addresses) for host in hosts)
         is_certain = not (site.is_restricted or visitor.needs_proxy(site.domain))
-        return response_rules.judge_dns_response(
+        objection = response_rules.judge_dns_response(
             site,
             address,
             response,
@@ -185,6 +206,14 @@ class Visits:
             has_front=entrances.has_front,
             is_certain=is_certain,
         )
+        if objection is None and site.fingerprint and not entrances.has_front:
+            return self._try_redirect(address, address)
+        return objection
+
+    def _try_redirect(self, host: str, address: str) -> Observation | None:
+        port = self._entrances.http_port
+        error = visitor.try_connection(address, port)
+        return response_rules.report_closed_redirect(host, port, error) if error else None
 
     def _build_url(self, site: PublicSite) -> str:
         scheme, port = "http", self._entrances.http_port
@@ -199,8 +228,9 @@ class Visits:
         """Visit a host's sites and ports. The `fronted` domains work through other addresses."""
         entrances, results = self._entrances, dict[Requirement, Observation | None]()
         sites = self._list_sites(host)
-        web_ports = {entrances.http_port} if sites else set()  # It redirects, if there is TLS.
-        web_ports |= {entrances.https_port for site in sites if site.fingerprint}
+        web_ports = {
+            entrances.https_port if site.fingerprint else entrances.http_port for site in sites
+        }
         is_certain = not any(
             site.is_restricted or visitor.needs_proxy(site.domain) for site in sites
         )
@@ -218,6 +248,9 @@ class Visits:
                 results[requirement] = response_rules.judge_host_response(site, host, response)
             elif site.domain not in fronted or self._is_in_dns(site, host):
                 results[requirement] = closed
+        needs_redirect = closed is None and web_ports == {entrances.https_port}
+        if needs_redirect and (risk := self._try_redirect(host, self._routes[host].name)):
+            results[Requirement(Need.VISIT, host=host, topic="redirect")] = risk
         for port in entrances.ports:
             if port.host == host:
                 results |= self._visit_port(port)

@@ -4,7 +4,6 @@ Each *problem* of the verdict becomes a check with its symptoms, and each requir
 becomes a check that has passed. The results follow `stead fleet status --check`, except that:
 
 - A requirement that is unknown, or that the hosts are still working on, is only unverified.
-- A project that serves without a limit or its firewall is at risk, unless that opens its site.
 - A change that was rolled back is no check, because the previous release serves.
 - A maintenance page or a password that keeps visitors out on purpose has passed.
 """
@@ -183,17 +182,9 @@ def _describe_loss(
 def _choose_result(problem: Problem, project: Project) -> Level:
     if problem.level in (CHANGING, Level.UNVERIFIED):
         return Level.UNVERIFIED
-    if _is_missing_protection(problem, project):
-        return Level.AT_RISK
     if problem.level != Level.AT_RISK or problem.kind not in RISKS:
         return Level.FAILED
     return Level.PASSED if _is_site_notice(problem, project) else Level.AT_RISK
-
-
-def _is_missing_protection(problem: Problem, project: Project) -> bool:
-    is_restricted = project.requires_password or bool(project.allowed_networks)
-    needs = (Need.CONFINEMENT,) if is_restricted else (Need.CONFINEMENT, Need.FIREWALL)
-    return problem.need in needs and not problem.symptoms
 
 
 def _is_site_notice(problem: Problem, project: Project) -> bool:

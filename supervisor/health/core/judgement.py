@@ -84,7 +84,13 @@ def judge_visits(results: Mapping[Requirement, Proof | Observation], now: float)
     """Return the verdict on what a command has tested from outside. Nothing explains a failure."""
     observations = [result for result in results.values() if isinstance(result, Observation)]
     observations.sort(key=lambda item: item.rank)
-    return Verdict(results=results, roots={item: item for item in observations}, now=now)
+    # A risk contradicts no requirement.
+    judged = {
+        requirement: result
+        for requirement, result in results.items()
+        if not isinstance(result, Observation) or result.need is not None
+    }
+    return Verdict(results=judged, roots={item: item for item in observations}, now=now)
 
 
 def _index_by_requirement(observations: Iterable[Observation]) -> dict[Requirement, Observation]:

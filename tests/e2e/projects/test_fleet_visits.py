@@ -33,6 +33,8 @@ def test_a_firewall_before_visitors_or_between_hosts_is_no_success(lab, ann):
     ann.run("status")
 
     lab.run_nft(second, FIREWALL.format(port=80))
+    assert "at risk" in {problem["level"] for problem in ann.json("status")["problems"]}
+    lab.run_nft(second, FIREWALL.format(port=443))
     ann.run("status", code=Exit.PROBLEM_FOUND)
     ann.commit("fleet.toml", "[fleet]\n", "[fleet]\ncheck-from-outside = false\n")
     ann.run("apply")

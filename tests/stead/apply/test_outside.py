@@ -69,8 +69,9 @@ class Internet(ExitStack):
             Thread(target=server.serve_forever, args=(0.005,)).start()
             self.callback(server.shutdown)
 
-    def visit(self, *, has_logins=True, **changes):
-        verdict = visits.visit_fleet(replace(self.entrances, **changes), has_logins=has_logins)
+    def visit(self, *, has_logins=True, may_lack_dns=False, **changes):
+        entrances = replace(self.entrances, **changes)
+        verdict = visits.visit_fleet(entrances, has_logins=has_logins, may_lack_dns=may_lack_dns)
         self.rows = verdict.list_rows()
         return [(problem.level, *problem.hosts) for problem in verdict.list_problems()]
 
@@ -107,10 +108,9 @@ def test_a_site_is_visited_on_every_host(internet):
     assert [(row.state, row.hosts) for row in internet.rows] == [("met", ("web1", "web2"))]
 
 
-@pytest.mark.parametrize("scheme", ["http", "https"])
-def test_one_closed_port_of_one_host_fails(internet, scheme):
+def test_one_closed_port_of_one_host_fails(internet):
     internet.serve(WEB1)
-    internet.serve(WEB2, [scheme])
+    internet.serve(WEB2, ["http"])
 
     assert internet.visit() == [("failed", "web2")]
     restricted = replace(internet.entrances.sites[0], is_restricted=True)
@@ -247,13 +247,33 @@ def test_a_site_without_tls_may_be_at_a_hosts_second_address(internet, has_login
     assert internet.visit(has_logins=has_logins, sites=sites, hosts=hosts) == []
 
 
-@pytest.mark.parametrize(
-    ("has_logins", "failure"), [(True, ("failed", "web2")), (False, ("failed",))]
-)
-def test_the_http_port_must_be_open_for_its_redirect(internet, has_logins, failure):
+@pytest.mark.parametrize(("has_logins", "place"), [(True, "web2"), (False, WEB2)])
+def test_a_closed_http_port_is_a_risk_if_it_would_only_redirect(internet, has_logins, place):
     internet.serve(WEB1)
     internet.serve(WEB2, ["https"])
-    assert internet.visit(has_logins=has_logins) == [failure]
+    assert internet.visit(has_logins=has_logins) == [("at risk", place)]
+    assert {row.state for row in internet.rows} <= {"met"}
+
+
+def test_a_closed_http_port_fails_a_site_without_tls(internet):
+    (site,) = internet.entrances.sites
+    plain = replace(site, domain=f"*.{DOMAIN}", fingerprint="")
+    internet.serve(WEB1)
+    internet.serve(WEB2, ["https"])
+    assert internet.visit(sites=[site, plain]) == [("failed", "web2")]
+
+
+def test_a_first_deployment_may_lack_its_record_if_all_hosts_are_reached(internet):
+    internet.serve(WEB1)
+    internet.serve(WEB2)
+    internet.dns[DOMAIN] = set()
+    assert internet.visit(may_lack_dns=True) == [("at risk",)]
+    assert internet.visit(may_lack_dns=True, has_logins=False) == [("failed",)]
+
+    internet.routes["root@web2"] = ""
+    assert ("failed",) in internet.visit(may_lack_dns=True)
+    internet.routes["root@web2"], internet.dns[DOMAIN] = WEB2, {ELSEWHERE}
+    assert internet.visit(may_lack_dns=True) == [("failed",)]
 
 
 def test_a_host_reports_the_addresses_that_dns_can_name():
