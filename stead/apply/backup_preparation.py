@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -73,12 +74,15 @@ def declare_backups(
         key_name=fingerprint,
         access_name=access_name,
         services=list_backed_up(fleet),
+        copy_role=fleet.backups.copy_role,
     )
 
+    def list_readers(name: str) -> tuple[str, ...]:
+        roles = (*fleet.services[name].roles, backups.copy_role)
+        return tuple(dict.fromkeys(filter(None, roles)))
+
     def build_secret(services: Iterable[str], key: str) -> SecretEntry:
-        places = (
-            SecretKey(get_key_group(name), key, fleet.services[name].roles) for name in services
-        )
+        places = (SecretKey(get_key_group(name), key, list_readers(name)) for name in services)
         return SecretEntry(keys=tuple(places), is_for_backups=True)
 
     secrets = {
@@ -134,6 +138,13 @@ class BackupPreparation:
             sockets=frozenset(filter(ring.has_socket_of, state.members)),
         )
 
+    @cached_property
+    def _recorded(self) -> Location | None:
+        """The location of a converted project, until it has declared its own."""
+        if self._fleet.owner == FLEET_FILE or self._earlier.key_name:
+            return None
+        return project_backup_key.fetch_recorded_location(self._ring, self._inputs.state)
+
     def run(self) -> FleetWithBackups:
         """Return the file with the secrets for its backups, and with the backups that were read."""
         fleet, earlier = self._fleet, self._earlier
@@ -170,6 +181,8 @@ class BackupPreparation:
             stack_key = self._stack.backup_key if self._stack else ""
             return backup_keys.list_available_keys(fleet.backup_name, stack_key)
         project_backup_key.refuse_if_only_hosts_keep_key(fleet, state)
+        if self._recorded is not None:
+            return [project_backup_key.continue_recorded_key(fleet, self._recorded)]
         key = project_backup_key.keep_key(self._ring, state)
         return [key] if key else project_backup_key.list_first_keys(fleet)
 
@@ -225,7 +238,16 @@ class BackupPreparation:
             for name in fleet.declared_backups.services
             if name not in self._earlier.services
             or not self._is_readable(fleet.secrets[name_key_secret(name)].keys[0])
+            or self._has_only_copy(name)
         ]
+
+    def _has_only_copy(self, service: str) -> bool:
+        """Return whether a service's hosts are lost, although a copy host still has its key."""
+        state = self._inputs.state
+        former = placement.place_services(state.fleet.declaration, state).get(service, set())
+        is_expected = not former.isdisjoint(placement.list_pinned(self._inputs.declaration))
+        is_lost = bool(former) and not (is_expected or any(map(state.is_reachable, former)))
+        return is_lost and bool(self._earlier.copy_role)
 
     def _is_readable(self, key: SecretKey) -> bool:
         return self._inputs.find_secret(key) is not None and not self._inputs.is_lost(key)
@@ -250,10 +272,7 @@ class BackupPreparation:
             if self._is_dry_run and self._place.kind == "host":
                 warn("a dry run does not read the backups, because it authorizes no SFTP key")
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
-            has_access = self._stack is not None and self._stack.uses_instance_roles
-            # An instance's IAM role needs no credentials, so its access is an empty JSON object.
-            access = "{}" if has_access else obtain_access(self._place, fleet.backup_name)
-            values[ACCESS_SECRET] = access
+            values[ACCESS_SECRET] = self._obtain_access()
         saved, unread = {}, []
         for name in services:
             location = Location(
@@ -268,6 +287,14 @@ class BackupPreparation:
             ]:
                 saved[name] = max(backups, key=lambda backup: backup.at)
         return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
+
+    def _obtain_access(self) -> str:
+        if self._stack is not None and self._stack.uses_instance_roles:
+            return "{}"  # An instance's IAM role needs no credentials.
+        location = format_location(self._fleet.backups.place)
+        if self._recorded is not None and self._recorded.place.rstrip("/") == location:
+            return self._recorded.access
+        return obtain_access(self._place, self._fleet.backup_name)
 
     def _find_reader(self) -> str:
         """Return a host that has the access and whose control socket is at hand, or ""."""

@@ -164,6 +164,7 @@ class SecretEntry(Struct, frozen=True, kw_only=True):
     keys: tuple[SecretKey, ...]
     is_generated: bool = False
     is_for_backups: bool = False  # Its value belongs to one key or location, which its key names.
+    overwritten: tuple[str, ...] = ()  # The keys, as GROUP:KEY, whose present value is unrelated.
 
 
 class FleetFile(Struct, frozen=True, kw_only=True):
@@ -686,6 +687,8 @@ def list_role_uses(fleet: FleetFile) -> dict[str, set[str]]:
         f"[service.{name}]": {*service.roles, *service.electors}
         for name, service in fleet.services.items()
     }
+    if fleet.backups.copy_role:
+        uses["[fleet] backup-copy-role"] = {fleet.backups.copy_role}
     proxy_place = f"[service.{WEB_SERVER}]"
     derived = {proxy_place: uses.pop(proxy_place, set())}
     for name, secret in fleet.secrets.items():

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from hart.runtime.database_url import URL_BIND
 from stead.environments import PRODUCTION
 from stead.files.fleet_file import FleetFile, parse_fleet_file
 from stead.files.project_file import SERVICE_SETTINGS, Project
@@ -26,6 +27,7 @@ from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.spec.publication import ANY_SOURCE
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
@@ -106,6 +108,7 @@ def _build_settings(project: Project, circumstances: Circumstances) -> dict[str,
             "check-from-outside": project.checks_from_outside,
             "addresses": {key: ip for key, ip in project.addresses.items() if key in labels},
             "backup-to": project.backup_location or DEFAULT_LOCATION,
+            "backup-copy-role": WEB_ROLE if is_on_hosts(project.backup_location) else None,
             "backup-at": project.backup_schedule,
         }
     )
@@ -134,9 +137,7 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
         {
             "plan": ".",
             "roles": [WEB_ROLE],
-            "binds": [
-                f"{kind}:{name_server(project, kind)}.default" for kind in circumstances.binds
-            ],
+            "binds": _list_binds(project, circumstances),
             "domains": list(project.domains),
             "canonical-domain": project.canonical_domain,
             "allow-from": list(project.allowed_networks),
@@ -159,6 +160,13 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
             **service_settings,
         }
     )
+
+
+def _list_binds(project: Project, circumstances: Circumstances) -> list[str]:
+    kinds = {kind: kind for kind in circumstances.binds}  # By the name of the bind.
+    if project.database and project.database not in kinds:
+        kinds[URL_BIND] = project.database
+    return [f"{name}:{name_server(project, kind)}.default" for name, kind in kinds.items()]
 
 
 def _build_policy(project: Project) -> dict[str, Any]:

@@ -69,7 +69,7 @@ from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Build
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, format_command
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.core.status_types import HostSystem
 from supervisor.fleet.planning_messages import CheckDepot, ReadCollation
@@ -144,6 +144,12 @@ def describe_ignored_files(name: str, sources: Sources, *, has_ignored_files: bo
             next=f"generate those files; or to deploy without them, add --rebuild {name}",
         )
     return f"the files that Git ignores differ: {summarize_names(sorted(sources.local_files))}"
+
+
+def format_rebuild_command(owner: str, name: str) -> str:
+    if owner == FLEET_FILE:
+        return f"stead apply fleet.toml --rebuild {name}"
+    return format_command(owner, "up --refresh")
 
 
 def list_sources(records: Records, release: str) -> set[str]:
@@ -415,7 +421,7 @@ class ReleaseFinder:
                 return self._build(name, "its release can lose commits in a failover")
             self._notes.append(
                 f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
-                f"to build it again: stead apply fleet.toml --rebuild {name}"
+                f"to build it again: {format_rebuild_command(self._fleet.owner, name)}"
             )
         return recorded
 

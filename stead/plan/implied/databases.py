@@ -7,8 +7,8 @@ data:
 - On an SQL server, each client gets an account with a private database. Clients share one only if
   the [config] table of each names the same account.
 - A Redis server has no such accounts, so it has one client. So has a server whose client is its
-  administrator or holds a literal password. That login goes into the server's [application] table,
-  as in a project.
+  administrator, holds a literal password, gets DATABASE_URL or is a project. That login goes into
+  the server's [application] table.
 
 For example, `shop` binds `postgresql:db.default`. The group of `db` then gets
 `accounts.shop.database` and `accounts.shop.password`, and that of `shop` gets the same password as
@@ -31,9 +31,12 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
 from stead.files.fleet_file import LOCAL_HOST
 from stead.plan.implied.database_logins import Client, is_server
+from stead.plan.implied.database_url import imply_url
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
+from steadlib.http.loopback import is_loopback
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.spec.spec import Topology
 
 REPLICATION_KEY: Final = "replication_password"
@@ -54,7 +57,7 @@ def _imply_server(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
             yield _imply_missing_database(inputs, client)
     if not (implied := [client for client in clients if client.is_implied]):
         return
-    has_accounts = inputs.needs[server].separates_accounts
+    has_accounts = inputs.needs[server].separates_accounts and inputs.fleet.owner == FLEET_FILE
     if has_accounts and not any(client.is_privileged for client in implied):
         _refuse_collisions(inputs, implied)
         for user in sorted({client.login.user for client in implied}):
@@ -151,7 +154,10 @@ def _imply_only_login(inputs: Inputs, clients: Sequence[Client]) -> Iterator[Imp
     if client.login.user or client.declared.has_literal:
         table = client.login.to_table()
         yield inputs.offer(server, {(TABLE, key): value for key, value in table.items()})
-    yield from _imply_password(inputs, [client], password_path)
+    if client.has_url:
+        yield from imply_url(inputs, client, password_path)
+    else:
+        yield from _imply_password(inputs, [client], password_path)
 
 
 def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigError:
@@ -159,6 +165,8 @@ def _build_sharing_error(inputs: Inputs, client: Client, other: str) -> ConfigEr
     advice = f'add another service with plan = "{kind}", and bind {client.service} to that one'
     if client.declared.has_literal:
         reason = "holds its password itself"
+    elif client.has_url:
+        reason = "gets DATABASE_URL through the bind database_url"
     elif client.is_privileged:
         reason = f"uses the database {client.login.database} as {client.login.user}"
         advice += f"; or {_advise_renaming(client)}"
@@ -215,9 +223,18 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
         not set(inputs.fleet.services[client.service].roles).issubset(entry.roles)
         for client in clients
     )
+    if inputs.fleet.owner != FLEET_FILE:  # Its application has another role, even on one host.
+        has_remote_clients = len(inputs.fleet.hosts) > 1
     # A server with closed ports always listens, so that a new host does not restart it.
-    if entry.spec.isolate or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
+    listens_early = entry.spec.isolate and not _runs_on_loopback(inputs, server, clients[0].kind)
+    if listens_early or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
         yield _listen_for_other_hosts(inputs, server, clients[0].kind)
+
+
+def _runs_on_loopback(inputs: Inputs, server: str, kind: str) -> bool:
+    """Return whether a project's server would have to restart to listen on other addresses."""
+    address = inputs.read_stored(server, (BACKING_SERVICES[kind].listen_key,)) or "127.0.0.1"
+    return inputs.fleet.owner != FLEET_FILE and inputs.is_running(server) and is_loopback(address)
 
 
 def _listen_for_other_hosts(inputs: Inputs, server: str, kind: str) -> Implied:

@@ -21,6 +21,7 @@ from msgspec import Struct, structs
 
 from hart.ident import NAME, Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.database_url import URL_BIND
 from hart.runtime.hook_timeouts import TIMED_HOOKS, parse_timeouts
 from hart.runtime.processes import PROCESS_NAME, parse_instances
 from hart.runtime.resource_limits import LIMITS, format_exact_amount, parse_limits
@@ -513,12 +514,13 @@ def reconcile(
     running: ServiceSpec | None,
     on_disk: ServiceSpec | None,
     declared_binds: Collection[str] | None = None,
+    release: Ident | None = None,
 ) -> ReconcileStep:
     """Return the action that brings a service to its desired state.
 
     `running` is the spec in use, or None if the service is not loaded. `on_disk` is the desired
     spec. `declared_binds` names the binds of the running release, if known. A change to any other
-    bind needs no restart.
+    bind needs no restart. Nor does an ident that names exactly the running `release`.
     """
     is_up = running is not None and running.should_run
     if on_disk is None:
@@ -547,6 +549,8 @@ def reconcile(
         select_binds(running, declared_binds).binds == select_binds(on_disk, declared_binds).binds
     ):
         changed = [name for name in changed if name != "binds"]
+    if on_disk.ident == release:
+        changed = [name for name in changed if name != "ident"]
     if NO_RESTART_FIELDS.issuperset(changed):
         return ReconcileStep(ReconcileAction.ADOPT_SPEC, reason)
     return ReconcileStep(ReconcileAction.REPLACE, reason)
@@ -575,9 +579,9 @@ def select_binds(spec: ServiceSpec, declared: Collection[str]) -> ServiceSpec:
     """Return the spec with only the binds that a release declares.
 
     A spec may also hold binds for other releases. An update or a rollback therefore changes the
-    binds in use at the same moment as the release.
+    binds in use at the same moment as the release. Every release uses the bind `database_url`.
     """
-    binds = tuple(bind for bind in spec.binds if bind.name in declared)
+    binds = tuple(bind for bind in spec.binds if bind.name in declared or bind.name == URL_BIND)
     return spec if binds == spec.binds else replace(spec, binds=binds)
 
 
