@@ -167,7 +167,10 @@ class Executor:
             groups=step.groups,
             retry=step.retry,
             successors=step.successors,
+            command=self._options.command,
         )
+        if self._options.author:
+            request = replace(request, by=self._options.author)
         if step.restore is None:
             stage_configs(self._ring, step.new_configs)
             self.revision = self._ring.send(request)

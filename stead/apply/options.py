@@ -10,6 +10,7 @@ from stead.apply.outdated_checkout import Clone
 from stead.apply.packages.releases import BuildOptions
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.restore_plan import RestorePlan
+from supervisor.fleet.core.project_history import Command
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -30,5 +31,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     requires_upgrade: bool = False  # Whether a failed upgrade of Stead fails the command.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
     holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.
+    command: Command = Command.UP  # What a project's history shows for the revision.
+    author: str = ""  # Who publishes a revision that has no checkout, if not the login's user.
     # It gets each plan after the confirmation, and may still wait or refuse.
     before_steps: Callable[[FleetPlan], None] = lambda _: None

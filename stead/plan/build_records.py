@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.keys.format import parse_key
@@ -21,6 +22,7 @@ from steadlib.errors import ConflictError, NotFoundError
 from steadlib.listing import summarize_names
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Build, Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.fleet.core.status_types import GroupStatus
 from supervisor.fleet.messages import FleetState
@@ -72,6 +74,8 @@ def list_deployer_keys(declaration: Declaration, person: str) -> list[str]:
         cause = f"has signed no recorded build{did_you_mean(person, owners.values())}"
         advice = "stead deployer list; if it has no person, delete the key from origin_keys"
         raise NotFoundError(person, cause, next=advice)
+    if declaration.owner != FLEET_FILE:
+        return keys  # A project's hosts have its releases installed.
     signed = {build.release for build in declaration.builds if set(build.keys) & set(keys)}
     releases = declaration.list_built_releases()
     if services := [name for name, release in releases.items() if release in signed]:
@@ -83,10 +87,20 @@ def list_deployer_keys(declaration: Declaration, person: str) -> list[str]:
     return keys
 
 
-def without_keys(records: Records, names: Collection[str]) -> Records:
-    """Return the records without these keys, and without the builds that need one."""
+def without_keys(records: Records, names: Collection[str], *, keeps_builds: bool) -> Records:
+    """Return the records without these keys, and without the builds that need one.
+
+    With `keeps_builds`, such a build stays without any key. It can then run where it is installed,
+    but cannot be installed on another host.
+    """
+    builds = []
+    for build in records.builds:
+        if set(build.keys).isdisjoint(names):
+            builds.append(build)
+        elif keeps_builds:
+            builds.append(replace(build, keys=()))
     return Records(
-        builds=tuple(build for build in records.builds if set(build.keys).isdisjoint(names)),
+        builds=tuple(builds),
         keys={name: key for name, key in records.keys.items() if name not in names},
     )
 

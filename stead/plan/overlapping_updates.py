@@ -10,7 +10,7 @@ them. The first revision decides that, in `may_skip_turns`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -19,10 +19,10 @@ from hart.version import ident_key
 from stead.files.completed_fleet import CompletedFleet
 from stead.files.fleet_file import ServiceEntry
 from stead.plan.ring_state import RingState
-from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.declaration import DeclaredSite, parse_spec
 from supervisor.fleet.core.group_comparison import Standing, is_same_config
 from supervisor.fleet.planning_messages import GroupVerdict
-from supervisor.model.spec.spec import Topology
+from supervisor.model.spec.spec import ServiceSpec, Topology
 from supervisor.model.spec.update_policy import TrafficCheck
 
 HOSTS_MAX: Final = 32  # The command asks each host, and a larger site can afford batches.
@@ -37,19 +37,32 @@ def list_candidates(
     return [
         name
         for name, service in fleet.services.items()
-        if _is_guarded(service) and _has_overlapping_release(fleet, state, name)
+        if service.site.domains and not service.states_batch_size and _is_guarded(service.spec)
+        if _has_overlapping_release(fleet, state, name)
         if _changes_only_release(service, state, verdicts[str(service.spec.service_group)])
     ]
 
 
-def _is_guarded(service: ServiceEntry) -> bool:
+def may_set_at_once(state: RingState, name: str, keys: Iterable[str]) -> bool:
+    """Return whether a project's hosts may all change these dotted keys of a service at once.
+
+    Only environment variables qualify, because another key, such as the port, needs a full restart.
+    """
+    declaration = state.fleet.declaration
+    spec, needs = declaration.services[name].parse(), declaration.needs.get(name)
+    has_domains = bool(declaration.sites.get(name, DeclaredSite()).domains)
+    can_overlap = declaration.may_skip_turns and needs is not None and needs.may_overlap
+    is_eligible = has_domains and can_overlap and _is_guarded(spec) and _is_settled(spec, state)
+    return is_eligible and all(key.startswith("env.") for key in keys)
+
+
+def _is_guarded(spec: ServiceSpec) -> bool:
     """Return whether a bad release would be noticed while the old one still serves."""
-    spec, policy = service.spec, service.spec.policy
-    has_batches = service.states_batch_size or bool(policy.canary)
+    policy = spec.policy
     is_watched = policy.traffic_check is not TrafficCheck.OFF and spec.warm_up_s != 0
     is_gated = policy.approve or bool(policy.windows)
     needs_turns = spec.topology is Topology.LEADER or bool(spec.load_balancers) or is_gated
-    return bool(service.site.domains) and is_watched and not (has_batches or needs_turns)
+    return is_watched and not (policy.canary or needs_turns)
 
 
 def _has_overlapping_release(fleet: CompletedFleet, state: RingState, name: str) -> bool:
@@ -61,14 +74,17 @@ def _has_overlapping_release(fleet: CompletedFleet, state: RingState, name: str)
     return is_newer and old.may_overlap and new.may_overlap and new.user == old.user
 
 
+def _is_settled(spec: ServiceSpec, state: RingState) -> bool:
+    """Return whether all members of a group of a suitable size serve what is declared."""
+    facts = state.get_group(spec.service_group)
+    is_serving = set(facts.members) <= state.list_reachable().intersection(facts.serving)
+    return facts.standing is Standing.MATCHES and is_serving and 1 < len(facts.members) <= HOSTS_MAX
+
+
 def _changes_only_release(service: ServiceEntry, state: RingState, verdict: GroupVerdict) -> bool:
     """Return whether a settled group keeps its settings, some of which need a full restart."""
     facts = state.get_group(service.spec.service_group)
-    is_serving = all(map(state.is_reachable, facts.members)) and set(facts.members) <= set(
-        facts.serving
-    )
-    is_settled = facts.standing is Standing.MATCHES and is_serving
-    if not is_settled or facts.spec is None or not 1 < len(facts.members) <= HOSTS_MAX:
+    if facts.spec is None or not _is_settled(service.spec, state):
         return False
     keeps_spec = replace(parse_spec(facts.spec), ident=service.spec.ident) == service.spec
     return keeps_spec and is_same_config(facts.config or "", verdict.config)

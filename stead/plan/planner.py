@@ -53,6 +53,7 @@ from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateList
 from supervisor.fleet.core.apply_outcome import Kind, describe
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.fleet.planning_messages import GroupVerdict, ProjectFacts
 from supervisor.model.messages.lock import LockStatus
@@ -205,7 +206,9 @@ def _plan_lock(inputs: PlanInputs) -> plan_steps.ChangeOperators | None:
     if wanted is None or inputs.lock is None or inputs.is_rollback:
         return None
     changes = list_operator_changes(inputs.lock, wanted)
-    lines = tuple(PlanLine("change", "operators", text, is_removal=True) for text in changes)
+    # The first lock of a project's ring takes access from no listed operator.
+    is_removal = inputs.fleet.owner == FLEET_FILE or inputs.lock.locked
+    lines = tuple(PlanLine("change", "operators", text, is_removal=is_removal) for text in changes)
     return plan_steps.ChangeOperators(lines=lines, operators=wanted) if lines else None
 
 

@@ -19,7 +19,7 @@ from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.entrances import Entrances
 from supervisor.fleet.core.group_selection import OpenChange
 from supervisor.fleet.core.owners import FLEET_FILE
-from supervisor.fleet.core.project_history import Entry
+from supervisor.fleet.core.project_history import Command, Entry
 from supervisor.fleet.core.status_types import (
     Checkout,
     Convergence,
@@ -114,6 +114,7 @@ class PublishFleet(Request[int], tag="fleet publish"):
     # For each service that hosts lose, the services that need its ports or its data there.
     successors: dict[str, tuple[str, ...]] = {}
     earlier_entries: tuple[Entry, ...] | None = None  # The history of a project that is converted.
+    command: Command = Command.UP  # What a project's history shows for this revision.
 
 
 class ShareDepotToken(Request[None], tag="fleet depot token"):

@@ -95,7 +95,7 @@ async def set_variables(host: Host, request: SetVariables, say: ProgressCallback
     if missing := edit.list_missing_secrets(values):
         advice = "run the command again"
         raise NotFoundError(f"the value of {missing[0]}", "is not stored", next=advice)
-    return await edit.publish(config, Command.SET, say)
+    return await edit.publish(config, Command.SET, say, is_overlapping=request.may_skip_turns)
 
 
 @handler()
@@ -237,16 +237,22 @@ class Edit:
         return GroupCheck(self._view, str(self.group), request)
 
     async def publish(
-        self, config: Mapping[str, Any], command: Command, say: ProgressCallback
+        self,
+        config: Mapping[str, Any],
+        command: Command,
+        say: ProgressCallback,
+        *,
+        is_overlapping: bool = False,
     ) -> EditResult:
         """Validate the application's new configuration against its release, and publish both."""
         view, request = self._view, self._request
         verdict = await self._prepare_check(dumps(config)).run()
         changed = project_variables.list_changed_keys(self.config, read_table(verdict.config))
         summary = f"{command} {summarize_names(changed) if changed else self.spec.name}"
+        group = replace(self._stage(verdict.config, verdict.release), is_overlapping=is_overlapping)
         publication = replace(
             build_publication(view, request, self.declaration, summary),
-            groups={str(self.group): self._stage(verdict.config, verdict.release)},
+            groups={str(self.group): group},
         )
         revision = await publish_checked(view.host, publication, say, command=command)
         return EditResult(revision=revision, release=str(self.spec.ident), changed=changed)

@@ -39,6 +39,7 @@ class SetVariables(ProjectEdit, tag="project set", kw_only=True):
     required_role = OperatorRole.ADMINISTER
     body: bytes  # The new values, as TOML.
     unset: tuple[str, ...] = ()  # Dotted keys.
+    may_skip_turns: bool = False  # Whether a host that can overlap its instances need not wait.
 
 
 class RollBackProject(ProjectEdit, tag="project rollback", kw_only=True):

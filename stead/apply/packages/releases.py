@@ -177,7 +177,9 @@ class ReleaseFinder:
             map(fleet.read_saved_record, fleet.saved),
             fleet.origin_keys,
         )
-        self._records = without_keys(records, options.removed_keys)
+        self._records = without_keys(
+            records, options.removed_keys, keeps_builds=fleet.owner != FLEET_FILE
+        )
         self._keys: dict[str, DeployerKey] = dict(self._records.keys)
         self._sources: dict[str, Sources] = {}  # By service.
         self._builds_by_hash: dict[str, Build | None] = {}
@@ -382,6 +384,9 @@ class ReleaseFinder:
             if not self._is_available(name, recorded):
                 advice = "check out its commit, and apply the file to build it again"
                 cause = "is neither in the depot nor on a host"
+                if self._has_removed_key(recorded.release):
+                    cause = "cannot be installed on another host, because its key was removed"
+                    advice = f"add the host to the file, and run {format_command(self._fleet.owner, 'up')}"
                 raise NotFoundError(f"release {recorded.release}", cause, next=advice)
             return recorded
         key = self._sources[name].key + self._sources[name].local_hash
@@ -443,9 +448,14 @@ class ReleaseFinder:
     def _is_available(self, name: str, build: Build) -> bool:
         return build.release not in self._missing or self._restore(name, build.release)
 
+    def _has_removed_key(self, release: str) -> bool:
+        return any(build.release == release and not build.keys for build in self._records.builds)
+
     def _restore(self, name: str, release: str, channel: str = "") -> bool:
         """Copy a release from a host to the depot, and return whether that is possible."""
         depot = self._machines.own_depot
+        if isinstance(depot, HostStore) and self._has_removed_key(release):
+            return False
         archives = self._machines.find_copy(release, list(self._systems[name])) if depot else None
         if archives is None and isinstance(depot, HostStore) and not self._is_dry_run:
             return depot.install_from_depot(release, self._list_trusted_keys(), self._systems[name])

@@ -29,6 +29,7 @@ from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.variable_store import VariableStore, ask_for_required
+from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
@@ -43,6 +44,7 @@ from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConfigError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
 
@@ -103,6 +105,8 @@ def deploy(
         clone = options.clone
         if hosts.keeps_releases:
             options, binds = _pin_running_releases(checkout, options, state)
+            author = get_deployer_name(checkout.path)
+            options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
             binds = tuple(preview_package(checkout.path).binds)

@@ -26,6 +26,7 @@ from stead.hosts.departure_rules import (
 from stead.hosts.fleet_operations import Uninstall
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
+from stead.hosts.operations import Prune
 from stead.plan.host_backups import describe_lost_backups, list_lost_backups
 from stead.plan.leaving_hosts import list_services
 from stead.plan.ring_state import RingState
@@ -33,7 +34,14 @@ from stead.plan.secrets import lost_readers
 from stead.targets.ssh import teardown
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.host_removal import HostRemoval, survey_removal
-from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError, joined
+from steadlib.errors import (
+    ConflictError,
+    NotFoundError,
+    SteadError,
+    StorageError,
+    UnavailableError,
+    joined,
+)
 from steadlib.limits import JOB_WAIT_S
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
@@ -70,6 +78,7 @@ class Departure(Struct, frozen=True, kw_only=True):
     Attributes:
         entries: The hosts that the file has dropped.
         reachable: Those of them that can be stopped.
+        expelled: Those of these that have returned after their expulsion, and still run.
         lost: The members that cannot, by member ID. These include former identities.
     """
 
@@ -77,6 +86,7 @@ class Departure(Struct, frozen=True, kw_only=True):
     options: HostOptions
     entries: tuple[str, ...]
     reachable: tuple[str, ...]
+    expelled: tuple[str, ...]
     lost: dict[str, LostHost]
     removal: HostRemoval
     plan: tuple[str, ...] = ()
@@ -86,7 +96,8 @@ class Departure(Struct, frozen=True, kw_only=True):
         purged = [key for key in self.reachable if self.options.purges and self.options.names(key)]
         connections.acquire_both_mutexes(self.reachable, "host remove")
         # If this fails, the host is still in the ring, where a repeated command finds it.
-        map_concurrently(purged, lambda entry: self._delete_files(connections.open_member(entry)))
+        members = (connections.open_member(entry) for entry in purged if entry not in self.expelled)
+        map_concurrently(members, self._delete_files)
         self.removal.finish(connections, store_ring_key=None, purge=False)
         cleaned = [entry for entry in self.reachable if entry not in connections.failures]
         connections.try_each(lambda entry: self._conclude(connections, entry), cleaned)
@@ -109,9 +120,16 @@ class Departure(Struct, frozen=True, kw_only=True):
             return
         outcome = f"deleted all files of {service} except for backups"
         if entry in self.removal.shared:
+            others = connections.read_fleet(connections.contact).other_declarations
+            releases = sorted({build.release for item in others for build in item.builds})
+            host.call(Prune(origin=self.project.name, holds=True, kept=releases))
             host.say(f"{outcome}; Stead stays installed for the other services on this host")
             return
-        teardown.delete_service_data(host, teardown.BUNDLED_SERVICES)  # Uninstall names the rest.
+        names = [*self.removal.services, *teardown.BUNDLED_SERVICES]
+        if remaining := teardown.delete_service_data(host, names):
+            cause = f"has left the project, but still has {summarize_names(remaining)}"
+            advice = "unmount what is left there, and run on that host: stead sup uninstall --purge"
+            raise StorageError(host.shown_name, cause, next=advice)
         if kept := teardown.list_service_backups(host) or host.call(Uninstall()):
             host.say(f"{outcome}; Stead stays installed because of {summarize_names(kept)}")
         else:
@@ -149,6 +167,7 @@ def plan_departure(
         options=options,
         entries=tuple(member_ids),
         reachable=reachable,
+        expelled=tuple(entry for entry in reachable if not state.is_reachable(member_ids[entry])),
         lost={key: _add_secrets(host, key, project, state) for key, host in lost.items()},
         removal=replace(removal, expelled_ids=(*removal.expelled_ids, *expelled)),
     )
@@ -241,16 +260,25 @@ def _read_member_id(connections: Connections, entry: str) -> str:
 
 
 def _find_former_member(connections: Connections, state: RingState, login: Login) -> str:
-    """Return the ID of a host that an earlier command has removed, but has left in the ring."""
+    """Return the ID of a host that an earlier command has removed, but could not stop."""
     connections.add_former_hosts([login.to_entry()])
     former = state.members.keys() & state.fleet.declaration.former_hosts
     if member_id := _read_member_id(connections, login.to_entry()):
-        return member_id if member_id in former else ""
+        has_returned = not state.is_reachable(member_id) and _runs_only_project(connections, login)
+        return member_id if member_id in former or has_returned else ""
     names = {login.host, login.host.partition(".")[0]}
     matches = [
         key for key in former if names & {state.members[key].name, state.members[key].address}
     ]
     return matches[0] if len(matches) == 1 else ""
+
+
+def _runs_only_project(connections: Connections, login: Login) -> bool:
+    """Return whether an expelled host takes itself for a host of the project, and nothing else."""
+    member_id = connections.open_member(login.to_entry()).member_id
+    own_state = connections.read_state(login.to_entry())
+    is_listed = member_id in own_state.fleet.declaration.list_member_ids()
+    return is_listed and member_id not in _list_shared(own_state, [member_id])
 
 
 def _await_loss(connections: Connections, member_ids: dict[str, str]) -> None:

@@ -26,6 +26,7 @@ from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.hosts.ring import encode_config
 from stead.plan.configuration import read_config
+from stead.plan.overlapping_updates import may_set_at_once
 from stead.plan.ring_state import RingState
 from steadlib.cli import questions
 from steadlib.errors import ConfigError, ConflictError, InputError, SteadError, UsageError
@@ -59,6 +60,7 @@ class VariableStore:
         first_readers: Iterable[str] = (),
     ) -> None:
         self._ring, self._state, self._group = ring, state, checkout.project.group
+        self._project = checkout.project
         self._author, self._facts = get_deployer_name(checkout.path), state.get_group(self._group)
         declaration, service = state.fleet.declaration, checkout.project.service
         self._is_declared = service in declaration.services
@@ -89,7 +91,7 @@ class VariableStore:
         body = encode_config(self._group, variables.unflatten(values))
         try:
             self._store_secrets({name: changes.secrets[key] for key, name in added.items()})
-            revision = self._submit(body, changes.unset)
+            revision = self._submit(body, changes.unset, [*values, *changes.unset])
         except ConflictError, InputError:
             self._delete_unused(added.values())
             raise
@@ -106,7 +108,7 @@ class VariableStore:
 
     def store_first(self, table: Mapping[str, Any]) -> None:
         """Store variables for a project that is not declared yet."""
-        self._submit(encode_config(self._group, table), ())
+        self._submit(encode_config(self._group, table), (), ())
 
     def _name_secrets(self, values: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
         """Return the names of the values that the ring has, and those for the others, by key."""
@@ -114,14 +116,20 @@ class VariableStore:
         version = choose_next_version(self._facts.secrets, self._state.facts.now)
         return kept, {key: name_version(key, version) for key in values if key not in kept}
 
-    def _submit(self, body: bytes, unset: tuple[str, ...]) -> int:
+    def _submit(self, body: bytes, unset: tuple[str, ...], keys: Sequence[str]) -> int:
         """Return the revision that has the change, or 0 if the project is not declared."""
         if not self._is_declared:
             self._ring.send(ApplyConfig(group=self._group, body=body, unset=list(unset), wait_s=0))
             return 0
         revision = self._state.fleet.revision
+        has_batches = bool(self._project.rollout_batch_size)
         request = SetVariables(
-            expected_revision=revision, author=self._author, body=body, unset=unset
+            expected_revision=revision,
+            author=self._author,
+            body=body,
+            unset=unset,
+            may_skip_turns=not has_batches
+            and may_set_at_once(self._state, self._project.service, keys),
         )
         return self._ring.send(request).revision
 

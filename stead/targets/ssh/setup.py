@@ -15,9 +15,10 @@ from contextlib import suppress
 from functools import partial
 
 from stead.files.fleet_file import FleetFile
-from stead.hosts import install, operations, ring
+from stead.hosts import install, operations, ring, running_jobs
 from stead.hosts.bundles import upload
 from stead.hosts.bundles.sources import Sources
+from stead.hosts.confirmation import confirm_plan
 from stead.hosts.fleet_operations import DepotAddress, StartDepot
 from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
@@ -29,8 +30,9 @@ from stead.targets.ssh.bundled_programs import HostPrograms
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.depot_host import choose_depot_host, is_depot_alive, list_anonymous_hosts
 from stead.targets.ssh.setup_rules import PROBED_RELEASE, HostSurvey
-from stead.targets.ssh.teardown import ERASE_RING_KEYS_SCRIPT
+from stead.targets.ssh.teardown import ERASE_RING_KEYS_SCRIPT, select_jobs
 from steadlib.errors import ConflictError, DeniedError, SteadError, UnavailableError
+from steadlib.limits import JOB_WAIT_S
 from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from supervisor.fleet.core.declaration import Declaration
@@ -72,7 +74,8 @@ class Setup:
             login = self.connections.logins[entry]
             check_host_requirements(login, survey.system, runs_services=True, web=False)
         setup_rules.check_versions(self.surveys)
-        setup_rules.check_membership(self.fleet.name, self.surveys)
+        is_project = self.fleet.owner != FLEET_FILE
+        setup_rules.check_membership(self.fleet.name, self.surveys, admits_standalone=is_project)
         setup_rules.check_removed_hosts(self.fleet.name, self.surveys)
         setup_rules.check_replaced_keys(self.surveys)
         if not self._list_key_holders():
@@ -143,10 +146,17 @@ class Setup:
     def run(self) -> None:
         """Install Stead, start and join the supervisors, and start the depot."""
         connections = self.connections
+        restarts = [
+            f"{connections.introduce(entry)}: restart {', '.join(services)} to join the ring"
+            for entry in self._list_standalone()
+            if (services := self.surveys[entry].system.services)
+        ]
+        confirm_plan(restarts, yes=self._assume_yes)
         self._install()
         self.programs.install()  # Waiting for the compiler must not keep projects out.
         connections.acquire_both_mutexes(connections.usable, "apply")
         self.survey()  # Another operator may have created the ring meanwhile.
+        self._prepare_restarts()
         self._share_ring_key()
         connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))
         self.choose_contact(connections.usable)
@@ -214,6 +224,16 @@ class Setup:
             self.connections.open_agent(entry)
 
         self.connections.try_each(prepare)
+
+    def _list_standalone(self) -> list[str]:
+        return [entry for entry in self.connections.usable if self.surveys[entry].is_standalone]
+
+    def _prepare_restarts(self) -> None:
+        """Have the standalone supervisors restarted, because they read a key only at startup."""
+        entries = self._list_standalone()
+        running_jobs.finish(select_jobs(self.connections, entries, JOB_WAIT_S))
+        for entry in entries:
+            self.connections.open_agent(entry).call(operations.MarkRestart())
 
     def _share_ring_key(self) -> None:
         """Copy the ring key to the hosts that lack it. The first host of a new ring creates it."""

@@ -91,6 +91,11 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     def known_ring_keys(self) -> frozenset[str]:
         return self.ring_keys | self.former_ring_keys
 
+    @property
+    def is_standalone(self) -> bool:
+        """Whether its supervisor was set up by hand, and has never had a ring key."""
+        return not self.known_ring_keys and (self.runs_supervisor or bool(self.system.services))
+
     def is_in_ring(self, ring: str) -> bool:
         return any(key.rpartition("-")[0] == ring for key in self.ring_keys)
 
@@ -100,7 +105,9 @@ def check_versions(surveys: Mapping[str, HostSurvey]) -> None:
         require_supported_version(host, survey.system.stead_version)
 
 
-def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
+def check_membership(
+    ring: str, surveys: Mapping[str, HostSurvey], *, admits_standalone: bool = False
+) -> None:
     """Raise ConflictError unless every host is unused or belongs to the same ring of this name."""
     members = {host: survey.known_ring_keys for host, survey in surveys.items() if survey.ring_keys}
     for host, survey in surveys.items():
@@ -108,6 +115,8 @@ def check_membership(ring: str, surveys: Mapping[str, HostSurvey]) -> None:
             raise ConflictError(
                 host, f"belongs to the ring {min(others)}, not {ring}", next=ERASE_ADVICE
             )
+        if admits_standalone and survey.is_standalone:
+            continue
         services = set(survey.system.services)
         if survey.former_ring_keys:  # A removal may have stopped the host before these two.
             services -= {NETWORK_SERVICE, WEB_SERVER}

@@ -33,13 +33,19 @@ class Command(StrEnum):
 
     FOUND = ""  # A change that was made directly on a host.
     UP = "up"
+    HOST_ADD = "host add"
+    HOST_REMOVE = "host remove"
     SET = "set"
     ROLLBACK = "rollback"
     RESTORE = "restore"
 
     @property
+    def is_deployment(self) -> bool:
+        return self in (Command.UP, Command.HOST_ADD, Command.HOST_REMOVE)
+
+    @property
     def applies_file(self) -> bool:
-        return self in (Command.UP, Command.RESTORE)
+        return self.is_deployment or self is Command.RESTORE
 
 
 class Aspect(StrEnum):
@@ -115,7 +121,7 @@ def append(
     aspects = _compare(states[-1], new)
     names: tuple[str, ...] = ()
     if changed_keys is None or changed_keys:
-        if new.command is not Command.UP:
+        if not new.command.is_deployment:
             aspects.add(Aspect.VARIABLES)
             names = shorten_names(changed_keys or ())
         elif not aspects:  # A deployment changes only the keys that Stead derives.

@@ -100,7 +100,7 @@ def _add_changes(entry: Entry, state: State, previous: State | None) -> Entry:
         key for key, text in state.settings.items() if previous.settings.get(key, text) != text
     }
     names = list_changed_keys(previous.config, state.config)
-    if entry.command is Command.UP:  # A deployment changes only the keys that Stead derives.
+    if entry.command.is_deployment:  # A deployment changes only the keys that Stead derives.
         names = []
     is_changed = {
         Aspect.DATA: state.generation != previous.generation,

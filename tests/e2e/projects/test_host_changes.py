@@ -109,9 +109,9 @@ def test_a_lost_host_is_locked_out_of_the_ring_and_the_database(ann: Laptop, lab
     assert known_key.strip() not in lab.run(first, READ_RING_KEYS).stdout
     assert ann.json("status")["problems"] == []
 
-    # If the host returns, it is outside the ring, and the next deployment stops the project there.
+    # If the host returns, it is outside the ring, and repeating the command stops the project.
     lab.power_on(second)
     lab.run(second, "stead sup status --wait 90")
     assert "web2" not in lab.run(first, "stead ring members | grep alive").stdout
-    ann.stead("up", "--yes")
+    ann.stead("host", "remove", second, "--yes")
     assert lab.run(second, "grep -l server.p[l] /proc/*/cmdline").stdout == ""

@@ -80,6 +80,11 @@ def test_updates_failures_secrets_and_dependencies_of_one_project(ann: Laptop, l
     check_old_releases_are_removed(ann, lab, hosts)
 
 
+def assert_updated_at_once(lab: Lab, host: str) -> None:
+    status = lab.run(host, "stead rollout status greeter.default --json").stdout
+    assert re.search("2 at a time|hosts that can overlap skip their turns", status)
+
+
 def check_update_without_draining(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     assert fetch_pages(lab, hosts) == {"one fine"}
     assert "rolling out" not in ann.stead("up"), "an unchanged project needs no rollout"
@@ -91,7 +96,7 @@ def check_update_without_draining(ann: Laptop, lab: Lab, hosts: list[str]) -> No
     assert all(
         ": draining: " not in lab.run(host, "journalctl -o cat -u stead").stdout for host in hosts
     ), "no host should be drained during the update"
-    assert "2 at a time" in lab.run(hosts[0], "stead rollout status greeter.default --json").stdout
+    assert_updated_at_once(lab, hosts[0])
     assert fetch_pages(lab, hosts) == {"two fine"}
     assert "greeter two listens" in ann.stead("logs")
 
@@ -122,7 +127,7 @@ def check_failures_roll_back(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
 def check_variables_roll_out(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     """Changes of variables and secrets are rolled out like releases."""
     ann.stead("set", "MOOD=glad")
-    assert "2 at a time" in lab.run(hosts[0], "stead rollout status greeter.default --json").stdout
+    assert_updated_at_once(lab, hosts[0])
     assert fetch_pages(lab, hosts) == {"two glad"}
     # This value crashes the application. It is a secret, so the error must not show it.
     assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood\n", code=Exit.SERVICE_FAILED)

@@ -14,7 +14,13 @@ from stead.project.agent_protocol.operations import (
     ReplaceDatabasePassword,
 )
 from stead.project.hosts import Host, Hosts
-from steadlib.errors import ConflictError, DeniedError, NotFoundError, StorageError
+from steadlib.errors import (
+    ConflictError,
+    DeniedError,
+    NotFoundError,
+    StorageError,
+    UnavailableError,
+)
 from steadlib.messages import to_plain
 from supervisor.features.expulsion.messages import ExpelMember, MemberExpelled
 from supervisor.fleet.core.project_record import Member, Record
@@ -41,7 +47,9 @@ def project(ring, tmp_path, monkeypatch):
         project.expelled.append(request.member)
         return build_default(MemberExpelled, waiting_for=project.waiting_for)
 
-    def log_in(_hosts, logins):
+    def log_in(hosts, logins):
+        for login in set(logins).difference(agent.login for agent in agents):
+            hosts.unreachable[login] = UnavailableError(str(login), "is unreachable")
         return [agent for agent in agents if agent.login in logins]
 
     monkeypatch.setattr(Host, "send", answer)
