@@ -7,6 +7,7 @@ address. A value that is a URL already stays as it is.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 from urllib.parse import quote
 
@@ -26,6 +27,12 @@ def get_server_kind(bind_name: str) -> str:
 
 def is_password(value: str) -> bool:
     return bool(value) and "://" not in value
+
+
+def is_generated_url(url: str) -> bool:
+    """Return whether Stead 0.5.0 has made a URL, which it stored with the server's address."""
+    pattern = rf"postgresql://{URL_ACCOUNT}:[0-9a-f]{{64}}@[^/]+/{URL_ACCOUNT}"
+    return re.fullmatch(pattern, url) is not None
 
 
 def format_url(password: str, ip: str, port: object) -> str:

@@ -104,7 +104,7 @@ def declare_backups(
 
 def refuse_backups_of_earlier_project(fleet: FleetWithBackups, state: RingState) -> None:
     """Keep a first deployment from continuing backups, which may be those of a namesake."""
-    if fleet.owner != FLEET_FILE and fleet.saved and not state.fleet.declaration.services:
+    if fleet.owner != FLEET_FILE and fleet.saved and not state.fleet.declaration.hosts:
         raise DeniedError(
             format_location(fleet.backups.place),
             f"already has backups of {name_application(fleet.owner)}",

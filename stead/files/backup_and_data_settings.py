@@ -20,13 +20,13 @@ from supervisor.fleet.core.declaration import DeclaredBackups
 from supervisor.fleet.core.declaration_validation import SHARE_PATH
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.backups.source_paths import PROJECT_SUFFIX
 from supervisor.model.spec.spec import validate_service_name
 
 BACKUP_KEYS: Final = ("backup-to", "backup-at", "backup-copy-role")
 DATA_KEYS: Final = ("disposable-data", "separate-data", "shared-data", "data-from")
 ACCESS_SECRET: Final = "backup_access"  # noqa: S105  The name of the secret for the location.
 PLACE_SUFFIX: Final = ".fleet"  # A project with the fleet's name may use the same location.
-PROJECT_SUFFIX: Final = ".project"
 
 
 class BackupEntry(Struct, frozen=True, kw_only=True):

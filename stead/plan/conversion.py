@@ -38,7 +38,6 @@ from supervisor.fleet.conversion_messages import RecordedProject
 from supervisor.fleet.core.declaration import (
     ConfigScope,
     Declaration,
-    DeclaredBackups,
     DeclaredData,
     DeclaredHost,
     DeclaredService,
@@ -206,8 +205,6 @@ class Conversion:
             deployers={name: key.owner for name, key in records.keys.items()},
             builds=records.builds,
             protection=self._build_protection(specs),
-            # The project's own job continues until the file's backups have passed a test.
-            backups=DeclaredBackups(is_declined=True),
             checks_from_outside=record.checks_from_outside,
             needs={name: item.without_literals() for name, item in sorted(needs.items())},
             config_scopes={f"{name}.default": self._build_scope(name) for name in services},

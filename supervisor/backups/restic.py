@@ -128,6 +128,10 @@ class Repository:
         paths = map(Path, self._paths[snapshot.restic_id])
         return next(path.parent for path in paths if path.name == COPIES_DIR)
 
+    def has_path(self, snapshot: Snapshot, path: Path) -> bool:
+        """Return whether a path is one of those that were saved in a listed backup."""
+        return str(path) in self._paths[snapshot.restic_id]
+
     def has_data_directory(self, snapshot: Snapshot) -> bool:
         """Return whether a listed backup has files of a service, and not only dumps."""
         saved_dir = self.find_saved_dir(snapshot)

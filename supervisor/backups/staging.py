@@ -136,7 +136,7 @@ class StagingArea:
         """
         downloads = self._begin()
         copies_dir = self._download_copies(source, backup_id, downloads)
-        staged = _read_manifest(copies_dir, backup_id)
+        staged = read_manifest(copies_dir, backup_id)
         if packages is None and staged.releases:  # A test also verifies the kept packages.
             kept = self.saved_dir / kept_packages.DIRECTORY
             shutil.rmtree(source.download(backup_id, kept, downloads, DiskGuard(downloads)))
@@ -152,7 +152,7 @@ class StagingArea:
         ]
         if packages is not None:
             self._check_servers_are_used(backup_id, kinds, packages)
-            if "postgresql" in staged.groups and "postgresql" not in kinds:
+            if "postgresql" in (staged.groups.keys() & self.data.servers.keys()) - set(kinds):
                 cause = "needs PostgreSQL's log, which your version of Stead cannot replay"
                 raise FormatError(f"backup {backup_id}", cause, next="upgrade Stead")
         differences = self._stage_files(source, backup_id, staged, copies_dir, packages)
@@ -265,7 +265,7 @@ class StagingArea:
         manifest_path = self.saved_dir / COPIES_DIR / "settings.json"
         try:
             path = source.download(later.id, manifest_path, downloads, DiskGuard(downloads.parent))
-            manifest = _read_manifest(path.parent, later.id)
+            manifest = read_manifest(path.parent, later.id)
             if saved_name not in manifest.folders:
                 return []
             saved_path, sqlite_names = (
@@ -413,7 +413,7 @@ def _find_writer(logged: str, saved: str | None, package: InstalledPackage) -> I
     )
 
 
-def _read_manifest(copies_dir: Path, backup_id: str) -> StagedBackup:
+def read_manifest(copies_dir: Path, backup_id: str) -> StagedBackup:
     """Read a backup's settings, or raise FormatError if its format is too new."""
     stored = json.loads((copies_dir / "settings.json").read_bytes())
     if stored.get("format", 1) > BACKUP_FORMAT:

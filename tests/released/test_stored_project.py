@@ -25,7 +25,7 @@ from supervisor.backups.log_archive.repository import LogRepository
 from supervisor.backups.log_archive.spool import Spool
 from supervisor.backups.log_catalog import choose_recovery
 from supervisor.backups.restic import Repository
-from supervisor.backups.staging import _read_manifest
+from supervisor.backups.staging import read_manifest
 from supervisor.features.metrics.core.series import METRICS
 from supervisor.features.metrics.core.spans import HOUR
 from supervisor.features.metrics.store import read_cells
@@ -120,7 +120,7 @@ def test_the_backups_can_be_read(release: str, data_dir: Path, tmp_path: Path) -
 
     root = repository.download(backup_ids[-1], Path("/hab"), tmp_path, DiskGuard(tmp_path))
     copies = root / "projects/greeter/copies"
-    settings = _read_manifest(copies, backup_ids[-1])
+    settings = read_manifest(copies, backup_ids[-1])
     assert settings.config["env"]["MOOD"] == "cheerful"
     assert "hunter2" in settings.secrets.values()
 
@@ -146,7 +146,7 @@ def test_a_backup_without_a_dump_can_be_read(data_dir: Path, tmp_path: Path) -> 
     repository = open_repository(data_dir, "greeter", tmp_path)
     (backup,) = (backup for backup in repository.list_snapshots() if backup.needs_log)
     root = repository.download(backup.id, Path("/hab"), tmp_path, DiskGuard(tmp_path))
-    settings = _read_manifest(root / "projects/greeter/copies", backup.id)
+    settings = read_manifest(root / "projects/greeter/copies", backup.id)
     assert (settings.format, settings.config["env"]["MOOD"]) == (3, "cheerful")
     assert (root / "svc/greeter/data/uploads/a.png").read_text() == "second picture\n"
 

@@ -19,7 +19,7 @@ from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_catalog import LOG_SUFFIX, Recovery
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
 from supervisor.backups.restic import Repository
-from supervisor.backups.worker.restoring import select
+from supervisor.backups.worker.restoring import choose_repositories, select
 from supervisor.backups.worker.sources import open_source
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.source_paths import (
@@ -33,7 +33,8 @@ from supervisor.model.backups.tasks import Extract
 def extract(task: Extract) -> None:
     wish, directory = task.wish, get_transfers_dir(ROOT) / task.transfer
     assert wish.source is not None
-    with open_source(wish.source) as source:
+    with open_source(wish.source) as opened:
+        source = choose_repositories(opened, wish)
         selection = select(wish, source.list_snapshots(), source.list_entries())
         if selection is None:
             raise NotFoundError(wish.source.service, "has no backup", next="stead backup --list")

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
@@ -33,11 +34,11 @@ from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups.postgresql import DATA_SUBDIRECTORY
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_catalog import LogEntry, Recovery
-from supervisor.backups.newest_backup import Lineage
+from supervisor.backups.newest_backup import SHORT_ID_LENGTH, Lineage
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import LaterBackup, Snapshot
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
-from supervisor.backups.worker import replaced_data
+from supervisor.backups.worker import combined_backups, replaced_data
 from supervisor.backups.worker.sources import Repositories, open_source, save_copied_log
 from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
@@ -84,9 +85,35 @@ def _open_repositories(task: ListBackups | ReadSettings | Stage) -> Iterator[Rep
             yield repositories
 
 
+def _name_saved_service(task: ListBackups | ReadSettings | Stage) -> str:
+    return task.service if task.source is None else task.source.service
+
+
+def choose_repositories(own: Repositories, task: ReadSettings | Stage) -> Repositories:
+    """Return a converted project's combined backups if only they can have what a task asks for."""
+    if (combined := own.find_combined(_name_saved_service(task))) is None:
+        return own
+    snapshots = own.list_snapshots()
+    if task.backup_id:
+        short_id = task.backup_id[:SHORT_ID_LENGTH]
+        has_wish = any(item.id.startswith(short_id) for item in snapshots)
+    else:
+        assert isinstance(task, Stage)
+        starts = [item.at for item in snapshots]
+        starts += (item.since for item in log_catalog.list_ranges(own.list_entries()))
+        has_wish = task.has_own_backups or min(starts, default=inf) < (task.at or LATEST)
+    return own if has_wish else combined
+
+
 def list_backups(task: ListBackups) -> Catalog:
     with _open_repositories(task) as repositories:
         snapshots, entries = repositories.list_snapshots(), repositories.list_entries()
+        ranges = log_catalog.list_ranges(entries)
+        if (combined := repositories.find_combined(_name_saved_service(task))) is not None:
+            # Their generations count as the first one, so that they never seem to be the newest.
+            earlier = combined.list_snapshots()
+            snapshots[:0] = (msgspec.structs.replace(item, generation=0) for item in earlier)
+            ranges[:0] = log_catalog.list_ranges(combined.list_entries())
     data = DataSet(name=task.service, directory=get_private_dir(ROOT, task.service))
     tests = data.read_state().tests
     rows = [
@@ -102,7 +129,6 @@ def list_backups(task: ListBackups) -> Catalog:
         )
         for snapshot in snapshots
     ]
-    ranges = log_catalog.list_ranges(entries)
     return Catalog(backups=rows, log_ranges=[(item.since, item.until) for item in ranges])
 
 
@@ -135,7 +161,9 @@ def read_newest_backup(task: ReadNewestBackup) -> NewestBackup | None:
         if not (snapshots := Repositories(repository).list_snapshots()):
             if not (task.dry_run or repository.is_local):
                 repository.create()
-            return None
+            if (combined := Repositories(repository).find_combined(task.service)) is None:
+                return None
+            repository, snapshots = combined.backups, combined.list_snapshots()
         newest_first = sorted(snapshots, key=restore_choice.rank_backup, reverse=True)
         read = partial(_read_backup, task, repository, data.directory)
         return read_first_intact(newest_first, read)
@@ -164,9 +192,9 @@ def _read_backup(
     task: ReadNewestBackup, repository: Repository, target: Path, snapshot: Snapshot
 ) -> NewestBackup:
     saved_dir, guard = repository.find_saved_dir(snapshot), DiskGuard(target)
-    settings = _read_settings(repository, snapshot, saved_dir, target)
-    if not task.dry_run:
-        path = saved_dir / kept_packages.DIRECTORY
+    settings = _read_settings(repository, snapshot, task.service, target)
+    path = saved_dir / kept_packages.DIRECTORY
+    if not task.dry_run and repository.has_path(snapshot, path):  # The first formats have none.
         packages = repository.download(snapshot.id, path, target, guard)
         for archive in packages.glob("*.hart"):  # A host verifies them when it installs them.
             kept_packages.link(archive.name, [packages], ROOT.artifacts)
@@ -176,23 +204,28 @@ def _read_backup(
 
 
 def _read_settings(
-    repository: Repository, snapshot: Snapshot, saved_dir: Path, target: Path
-) -> ServiceSettings:
-    path = saved_dir / COPIES_DIR / "settings.json"
+    repository: Repository, snapshot: Snapshot, service: str, target: Path
+) -> BackupContents:
+    if combined_backups.is_combined(repository, snapshot):
+        if (part := combined_backups.read_part(repository, snapshot, service)) is None:
+            raise NotFoundError(f"backup {snapshot.id}", f"has no data of {service}")
+        return part
+    path = repository.find_saved_dir(snapshot) / COPIES_DIR / "settings.json"
     text = repository.download(snapshot.id, path, target, DiskGuard(target)).read_bytes()
-    return msgspec.json.decode(text, type=ServiceSettings)
+    settings = msgspec.json.decode(text, type=ServiceSettings)
+    return BackupContents(has_data=settings.has_data, group=settings.group)
 
 
 def read_contents(task: ReadSettings) -> BackupContents:
-    with _open_repositories(task) as repositories, _borrow_data_set(task) as data:
+    with _open_repositories(task) as own, _borrow_data_set(task) as data:
+        repositories = choose_repositories(own, task)
         snapshots = sorted(repositories.list_snapshots(), key=attrgetter("at"))
         if task.source is None or not task.source.is_extract:  # An extract has other IDs.
             snapshots = [item for item in snapshots if item.id == task.backup_id]
         if not snapshots:
             raise NotFoundError(f"backup {task.backup_id}", "does not exist any more")
-        saved_dir = repositories.backups.find_saved_dir(snapshots[0])
-        settings = _read_settings(repositories.backups, snapshots[0], saved_dir, data.directory)
-    return BackupContents(has_data=settings.has_data, group=settings.group)
+        service = _name_saved_service(task)
+        return _read_settings(repositories.backups, snapshots[0], service, data.directory)
 
 
 # --- Staging
@@ -280,17 +313,20 @@ def _select_extracted(task: Stage, repositories: Repositories) -> Selection | No
     return Selection(backup=snapshots[0]) if snapshots else None
 
 
-def _choose(task: Stage, repositories: Repositories) -> tuple[Selection | None, int]:
+def _choose(
+    task: Stage, repositories: Repositories, *, is_own: bool
+) -> tuple[Selection | None, int]:
     """Return the data to stage, and the highest generation at the service's own location."""
     source = task.source
     if source is not None and source.is_extract:
         selection = _select_extracted(task, repositories)
     else:
+        repositories = msgspec.structs.replace(repositories, uses_log=task.kind == "postgresql")
         snapshots = repositories.list_snapshots()
         has_log = task.kind == "postgresql" and (source is not None or not task.is_separate)
         entries = repositories.list_entries() if has_log else []
         selection = select(task, snapshots, entries)
-        if source is None:
+        if is_own:
             return selection, _find_newest_generation(snapshots, entries)
     return selection, _read_own_generation(task)  # Those of a source mean nothing here.
 
@@ -317,8 +353,10 @@ def stage(task: Stage) -> RestorePoint | None:
         return _stage_from(task, data, repositories)
 
 
-def _stage_from(task: Stage, data: DataSet, repositories: Repositories) -> RestorePoint | None:
-    selection, newest_generation = _choose(task, repositories)
+def _stage_from(task: Stage, data: DataSet, opened: Repositories) -> RestorePoint | None:
+    repositories = choose_repositories(opened, task)
+    is_own = task.source is None and repositories is opened
+    selection, newest_generation = _choose(task, repositories, is_own=is_own)
     if selection is None:
         return None
     point = selection.describe(newest_generation)
@@ -356,7 +394,10 @@ def _stage_selection(
     else:
         area = replace(area, saved_dir=repository.find_saved_dir(backup), later=selection.later)
         staged = area.stage(repository, backup.id, {task.service: task.release}, say=say)
-        if task.source is not None and (task.kind or APPLICATION) not in staged.releases:
+        is_foreign = task.source is not None and not combined_backups.is_combined(
+            repository, backup
+        )
+        if is_foreign and (task.kind or APPLICATION) not in staged.releases:
             raise _build_other_kind_error(task.service)
     require_complete(task, staged, backup)
     directory = area.data.locate(task.service)

@@ -14,9 +14,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, structs
 
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.repository import LogRepository
@@ -24,7 +24,9 @@ from supervisor.backups.log_archive.spool import SPOOL_DIR, Spool
 from supervisor.backups.log_catalog import LOG_SUFFIX, LogEntry
 from supervisor.backups.restic import Repository
 from supervisor.backups.restic_program import find_restic
+from supervisor.backups.restore_choice import rank_backup
 from supervisor.backups.snapshots import Snapshot
+from supervisor.backups.worker import combined_backups
 from supervisor.backups.worker.task_data_set import store_sftp_login
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.backup_state import HOST_KEY_FILE, HOST_PLACE
@@ -38,6 +40,7 @@ class Repositories(Struct, frozen=True):
     backups: Repository
     until: float = 0.0
     since: float = 0.0
+    uses_log: bool = True  # False for any other service than PostgreSQL in a combined backup.
 
     @property
     def log(self) -> LogRepository:
@@ -47,11 +50,28 @@ class Repositories(Struct, frozen=True):
         if _is_missing(self.backups):
             return []
         with suppress(NotFoundError):
-            return [item for item in self.backups.list_snapshots() if self._includes(item.at)]
+            return [
+                structs.replace(item, needs_log=item.needs_log and self.uses_log)
+                for item in self.backups.list_snapshots()
+                if self._includes(item.at)
+            ]
         return []
 
+    def find_combined(self, service: str) -> Repositories | None:
+        """Return the project's combined backups beside these, if they have a part for a service."""
+        if (repository := combined_backups.locate_beside(self.backups)) is None:
+            return None
+        combined = Repositories(repository, uses_log=service.endswith("-postgresql"))
+        if not (snapshots := combined.list_snapshots()):
+            return None
+        newest = max(snapshots, key=rank_backup)
+        with suppress(NotFoundError, UnavailableError):  # The others may be intact.
+            if combined_backups.read_part(repository, newest, service) is None:
+                return None
+        return combined
+
     def list_entries(self) -> list[LogEntry]:
-        if _is_missing(self.log.restic):
+        if not self.uses_log or _is_missing(self.log.restic):
             return []
         return [entry for entry in self.log.list_entries() if self._includes(entry.at)]
 

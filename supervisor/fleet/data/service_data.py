@@ -594,7 +594,9 @@ class ServiceData:
         self._wake()
 
     async def _restore_newest(self, view: RingView, seen: Situation) -> None:
-        task = replace(self._build_stage(view, seen.kind), at=inf)
+        reports = view.read_all_reports(self._name).values()
+        has_backups = any(item.backup and item.backup.state.saved for item in reports)
+        task = replace(self._build_stage(view, seen.kind), at=inf, has_own_backups=has_backups)
         if (known := seen.known) is not None and (source := find_kept_source(view)) is not None:
             # If the last restore has no backup yet, the newest one would undo that restore.
             newest = await self._stage(view, replace(task, dry_run=True), ignore)

@@ -13,6 +13,7 @@ from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import HOST_PLACE, HOST_REPOSITORY
 from supervisor.model.backups.tasks import BackupSource, get_private_dir
 
+PROJECT_SUFFIX: Final = ".project"  # That of the directory with a project's repositories.
 TRANSFERRED_REPOSITORY: Final = "repository"
 # The part of the log that an extract has, under the IDs of its copies.
 RECOVERY_FILE: Final = "recovery.json"

@@ -306,6 +306,7 @@ class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     dry_run: bool = False
     login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
     source: BackupSource | None = None  # The data comes from there, instead of the location.
+    has_own_backups: bool = False  # Whether those from before a project's conversion are outdated.
 
 
 class Extract(Task[None], frozen=True, kw_only=True):
