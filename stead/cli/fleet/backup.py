@@ -17,6 +17,7 @@ from msgspec import Struct
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup_copies import (
     CopyOrigin,
+    download_combined_copy,
     download_copy,
     download_former_copy,
     find_copies,
@@ -29,6 +30,7 @@ from stead.cli.fleet.backup_stores import (
     Store,
     StoreFinder,
     choose_reader,
+    find_fleet_key,
     limit_catalog,
     list_names,
 )
@@ -62,7 +64,7 @@ from supervisor.fleet.data.messages import (
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import is_on_hosts
-from supervisor.model.backups.tasks import Catalog
+from supervisor.model.backups.tasks import BackupSource, Catalog
 from supervisor.model.lifecycle.order import stop_order
 from supervisor.model.spec.spec import validate_service_name
 
@@ -314,6 +316,11 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
             download_copy(ring, host, origin, path)
         except SteadError as error:
             errors.append(error)
+    if is_of_project(origin.fleet):
+        try:
+            copy_combined_backups(ring, state, service, directory)
+        except SteadError as error:
+            errors.append(error)
     for store in search.stores:
         is_copied = store.host in paths and store.source.service == service
         is_copied = is_copied or is_only_copy(state, store)
@@ -325,6 +332,14 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
                 errors.append(error)
     if errors or search.errors:
         raise joined([*errors, *search.errors])
+
+
+def copy_combined_backups(ring: Ring, state: RingState, service: str, directory: Path) -> None:
+    host = choose_host(state, service)
+    source = BackupSource(service=service, place=state.fleet.declaration.backups.place)
+    catalog = fetch_catalog(ring, state, service, host)
+    store = Store(ring=ring, host=host, source=source, catalog=catalog)
+    download_combined_copy(store, state.backup_name, find_fleet_key(ring, state), directory)
 
 
 def is_only_copy(state: RingState, store: Store) -> bool:

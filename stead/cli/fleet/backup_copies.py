@@ -4,6 +4,8 @@ A *copy* is the repository `DIR/NAME.fleet/SERVICE`, as at a backup location. If
 own backups of separate data, its name ends with `@HOST`. That of a former name or host ends with
 `.former-ID`. stead/hosts/backup_copy.py updates a copy.
 
+A project's *combined* backups, which Stead 0.5.0 has made of all its services, are in `DIR/NAME`.
+
 Backups without `backup-to` have a *host key*, which is stored on their host. The copy has only the
 fingerprint of its key, and the operator's key directory gets the host key.
 """
@@ -21,7 +23,12 @@ from msgspec import Struct
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup_stores import Store, limit_catalog, read_source
-from stead.files.backup_and_data_settings import PLACE_SUFFIX, is_of_project, name_directory
+from stead.files.backup_and_data_settings import (
+    PLACE_SUFFIX,
+    format_location,
+    is_of_project,
+    name_directory,
+)
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_copy import read_catalog, update_copy
 from steadlib.cli.console import say
@@ -36,6 +43,7 @@ from supervisor.fleet.core.status_types import FleetHost
 from supervisor.fleet.data.messages import ListServiceBackups
 from supervisor.fleet.data.source_messages import DescribeRepository, ExportRepository, FilePiece
 from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.source_paths import name_combined_repository
 from supervisor.model.backups.tasks import BackupRow, BackupSource, Catalog
 
 ORIGIN_FILE: Final = "origin.json"
@@ -55,6 +63,7 @@ class LocalCopy(Struct, frozen=True, kw_only=True):
     path: Path
     origin: CopyOrigin
     name: FormerName  # It has the period whose backups count.
+    is_combined: bool = False
 
     def read_catalog(self) -> Catalog:
         rows = [
@@ -62,10 +71,11 @@ class LocalCopy(Struct, frozen=True, kw_only=True):
                 id=item.id,
                 at=item.at,
                 host=item.host if isinstance(item.host, str) else "",
-                generation=item.generation,
+                generation=0 if self.is_combined else item.generation,
                 complete=item.complete is not False,
                 test_passed=item.test_passed,
                 needs_log=item.needs_log,
+                is_combined=self.is_combined,
             )
             for item in read_catalog(self.path)
         ]
@@ -159,7 +169,9 @@ def download_copy(
             else:
                 catalog = read_source(ring, host, source).catalog
             listing = [
-                msgspec.convert(row, ListedBackup, from_attributes=True) for row in catalog.backups
+                msgspec.convert(row, ListedBackup, from_attributes=True)
+                for row in catalog.backups
+                if not row.is_combined
             ]
             return update_copy(repository, target, facts.state, listing)
 
@@ -185,11 +197,52 @@ def _find_parent(directory: Path, fleet: str) -> Path:
 def list_copied_services(directory: Path, fleet: str) -> list[str]:
     """Return the names of a fleet's copies, including those of renamed and removed services."""
     paths = _find_parent(directory, fleet).glob("*/snapshots")
-    return sorted({_name_service(path.parent) for path in paths} - {""})
+    names = {_name_service(path.parent) for path in paths}
+    if find_combined_copy(directory, fleet) is not None:
+        names.add(name_combined_repository(fleet))
+    return sorted(names - {""})
+
+
+def find_combined_copy(directory: Path, fleet: str) -> Path | None:
+    if not (name := name_combined_repository(fleet)):
+        return None
+    paths = [directory / name]
+    if not (directory / ORIGIN_FILE).exists() and not is_of_project(
+        directory.resolve().parent.name
+    ):
+        paths.append(directory)
+    return next((path for path in paths if (path / "snapshots").is_dir()), None)
+
+
+def download_combined_copy(store: Store, fleet: str, key: str, directory: Path) -> None:
+    """Copy a project's combined backups, which never change, unless the directory has them."""
+    name = name_combined_repository(fleet)
+    backup_ids = {row.id for row in store.catalog.backups if row.is_combined}
+    if backup_ids - {row.id for row in read_catalog(directory / name)}:
+        source = BackupSource(service=name, place=format_location(store.source.place), key=key)
+        origin = CopyOrigin(fleet=fleet, service=name)
+        download_copy(store.ring, store.host, origin, directory / name, source)
 
 
 def find_copies(directory: Path, fleet: str, names: Iterable[FormerName]) -> list[LocalCopy]:
     """Return the copies under these names. `directory` may also be the path of one copy."""
+    names = list(names)
+    path = find_combined_copy(directory, fleet)
+    if path is None:
+        return _find_own_copies(directory, fleet, names)
+    own_copies = [] if path == directory else _find_own_copies(directory, fleet, names)
+    return own_copies + [
+        LocalCopy(
+            path=path,
+            origin=CopyOrigin(fleet=fleet, service=name.name),
+            name=name,
+            is_combined=True,
+        )
+        for name in names
+    ]
+
+
+def _find_own_copies(directory: Path, fleet: str, names: Sequence[FormerName]) -> list[LocalCopy]:
     if (directory / "snapshots").is_dir():
         path = directory.resolve()
         service = _name_service(path)

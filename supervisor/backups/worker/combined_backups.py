@@ -27,7 +27,7 @@ from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import Snapshot
 from supervisor.backups.staging import read_manifest
-from supervisor.model.backups.source_paths import PROJECT_SUFFIX
+from supervisor.model.backups.source_paths import name_combined_repository
 from supervisor.model.backups.tasks import BackupContents, SavedGroup
 from supervisor.model.groups.web_table import WEB_KEY
 
@@ -37,14 +37,17 @@ SAVED_PARENT: Final = "projects"  # The parent of the private directory in a com
 def locate_beside(own: Repository) -> Repository | None:
     """Return where the combined backups would be, or None if the repository is no project's."""
     location, directory, _ = ["", "", *own.address.rsplit("/", 2)][-3:]
-    if not directory.endswith(PROJECT_SUFFIX):
-        return None
-    application = directory.removesuffix(PROJECT_SUFFIX).replace(".", "-")
-    return replace(own, address=f"{location}/{application}", owner="")
+    name = name_combined_repository(directory)
+    return replace(own, address=f"{location}/{name}", owner="") if name else None
 
 
 def is_combined(repository: Repository, snapshot: Snapshot) -> bool:
     return repository.find_saved_dir(snapshot).parent.name == SAVED_PARENT
+
+
+def has_part(repository: Repository, snapshot: Snapshot, service: str) -> bool:
+    is_application = repository.find_saved_dir(snapshot).name == service
+    return is_application or read_part(repository, snapshot, service) is not None
 
 
 def read_part(repository: Repository, snapshot: Snapshot, service: str) -> BackupContents | None:

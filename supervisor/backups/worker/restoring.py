@@ -108,11 +108,9 @@ def choose_repositories(own: Repositories, task: ReadSettings | Stage) -> Reposi
 def list_backups(task: ListBackups) -> Catalog:
     with _open_repositories(task) as repositories:
         snapshots, entries = repositories.list_snapshots(), repositories.list_entries()
-        ranges = log_catalog.list_ranges(entries)
+        ranges, earlier = log_catalog.list_ranges(entries), []
         if (combined := repositories.find_combined(_name_saved_service(task))) is not None:
-            # Their generations count as the first one, so that they never seem to be the newest.
             earlier = combined.list_snapshots()
-            snapshots[:0] = (msgspec.structs.replace(item, generation=0) for item in earlier)
             ranges[:0] = log_catalog.list_ranges(combined.list_entries())
     data = DataSet(name=task.service, directory=get_private_dir(ROOT, task.service))
     tests = data.read_state().tests
@@ -121,13 +119,15 @@ def list_backups(task: ListBackups) -> Catalog:
             id=snapshot.id,
             at=snapshot.at,
             host=snapshot.host,
-            generation=snapshot.generation,
+            # An earlier generation has a higher number, but must not seem to be the newest.
+            generation=0 if snapshot in earlier else snapshot.generation,
             complete=snapshot.is_complete,
             test_passed=tests.get(snapshot.id),
             needs_log=snapshot.needs_log,
             is_own=bool(task.owner) and snapshot.owner == task.owner,
+            is_combined=snapshot in earlier,
         )
-        for snapshot in snapshots
+        for snapshot in (*earlier, *snapshots)
     ]
     return Catalog(backups=rows, log_ranges=[(item.since, item.until) for item in ranges])
 

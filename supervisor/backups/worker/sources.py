@@ -66,7 +66,7 @@ class Repositories(Struct, frozen=True):
             return None
         newest = max(snapshots, key=rank_backup)
         with suppress(NotFoundError, UnavailableError):  # The others may be intact.
-            if combined_backups.read_part(repository, newest, service) is None:
+            if not combined_backups.has_part(repository, newest, service):
                 return None
         return combined
 

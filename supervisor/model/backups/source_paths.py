@@ -25,6 +25,12 @@ def get_transfers_dir(root: Root) -> Path:
     return get_private_dir(root, ".transfers")  # No service can have this name.
 
 
+def name_combined_repository(directory: str) -> str:
+    """Return the name of the backups that Stead 0.5.0 has made beside a project's, or ""."""
+    is_of_project = directory.endswith(PROJECT_SUFFIX)
+    return directory.removesuffix(PROJECT_SUFFIX).replace(".", "-") if is_of_project else ""
+
+
 def is_on_hosts(place: str) -> bool:
     """Return whether each host may see other backups at a place."""
     return place == HOST_PLACE or BackupPlace.parse(place).kind == "folder"

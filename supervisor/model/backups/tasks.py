@@ -215,6 +215,7 @@ class BackupRow(Struct, frozen=True, kw_only=True):
     test_passed: bool | None
     needs_log: bool
     is_own: bool = False  # Whether it is a backup of the responding host's copy of the data.
+    is_combined: bool = False  # Whether Stead 0.5.0 has made it of a whole project.
 
 
 class Catalog(Struct, frozen=True, kw_only=True):
