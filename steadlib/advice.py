@@ -67,6 +67,16 @@ PROJECT_COMMAND: Final = (
 )
 
 
+# A remedy that ends with one command, which a program can then run.
+REMEDY: Final = re.compile(r"(?:(?P<advice>.*): )?(?P<command>stead [^;,:`]+|ssh -t \S+ '.*')")
+
+
+def split_remedy(remedy: str) -> tuple[str, str]:
+    """Return the advice of a remedy, and the command with which it ends, or ""."""
+    parts = REMEDY.fullmatch(remedy)
+    return (parts["advice"] or "", parts["command"]) if parts else (remedy, "")
+
+
 def add_environment(advice: str, selector: str) -> str:
     """Return advice whose commands reach the fleet that `selector` names, if there is one.
 

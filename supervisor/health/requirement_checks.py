@@ -21,6 +21,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from steadlib.linux.firewalls import find_firewall
 from supervisor.api.host import Host
 from supervisor.base.text import shorten_line
 from supervisor.fleet.core.apply_outcome import Finding, Kind
@@ -90,6 +91,7 @@ class HostChecks:
             idle_ports=port_checks.list_idle_ports(host.services.values(), self._listeners),
             addresses=self._listeners.addresses,
             idle_servers=await self._databases.list_idle_servers(self._declaration),
+            firewall=find_firewall(),
         )
 
     def _list_requirements(self) -> list[Requirement]:

@@ -13,7 +13,8 @@ from typing import Final, override
 
 from supervisor.api.host import Host
 from supervisor.base import clock
-from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owner_lookup import build_project_adviser, iter_documents
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView
 from supervisor.health.core.alerts import Additions, combine, find_additions
 from supervisor.health.core.judgement import judge
@@ -49,4 +50,5 @@ class VerdictReviewer(SymptomReviewer):
         names = {host.label: host.name for host in view.hosts}
         former_ids = view.declaration.former_hosts
         former_hosts = {host.label for host in view.hosts if host.member_id in former_ids}
-        return find_additions(verdict, names, former_hosts)
+        advise = None if view.owner == FLEET_FILE else build_project_adviser(view.declaration)
+        return find_additions(verdict, names, former_hosts, advise)

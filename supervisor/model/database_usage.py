@@ -6,9 +6,13 @@ stores its data in a SQLite file instead.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
 
 from hart.runtime.backing_services import BACKING_SERVICES
+
+USES_SQLITE: Final = "the application uses the SQLite file"
 
 
 class DatabaseUsage(Struct, frozen=True):
@@ -29,7 +33,7 @@ def describe_idle_server(kind: str, sqlite_file: str, source: str) -> tuple[str,
             f"make the application read {source}, set the variable that selects its database "
             "engine, and run its migrations; if the file is not needed, delete it with `stead run`"
         )
-        return f"the application uses the SQLite file {sqlite_file}, while {saw}", advice
+        return f"{USES_SQLITE} {sqlite_file}, while {saw}", advice
     advice = f"unless the application connects later, check that it reads {source}"
     if server.account:
         advice += ", and run its migrations, for example in hooks/release"

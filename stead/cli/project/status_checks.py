@@ -11,8 +11,7 @@ becomes a check that has passed. The results follow `stead fleet status --check`
 from __future__ import annotations
 
 import re
-import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -20,6 +19,7 @@ from msgspec.structs import replace
 
 from stead.cli.project.hints import build_adapter
 from stead.files.project_file import Project
+from steadlib.advice import split_remedy
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
@@ -34,6 +34,7 @@ from supervisor.health.symptoms.core.crash_and_error_rules import (
     RESPONSES_TOPIC,
 )
 from supervisor.model.backups.source_paths import is_on_hosts
+from supervisor.model.database_usage import USES_SQLITE
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.project_checks import Check, CheckKind
 from supervisor.model.reverse_proxy import PROXY_GROUP
@@ -75,8 +76,6 @@ RISKS: Final = (
     ProblemKind.UNVERIFIED,
     ProblemKind.CHANGING,
 )
-# A remedy that ends with one command, which a program can then run.
-REMEDY: Final = re.compile(r"(?:(?P<advice>.*): )?(?P<command>stead [^;,:`]+)")
 BACKUP_TO_EXAMPLE: Final = 'backup-to = "s3://BUCKET/PREFIX"'
 
 
@@ -89,14 +88,17 @@ class ProjectHosts(Struct, frozen=True, kw_only=True):
     ports: tuple[int, ...] = ()  # Those on which the application listens there.
 
 
-def list_checks(status: FleetStatus, project: Project, hosts: ProjectHosts) -> list[Check]:
-    """Return the checks from worst to best."""
+def list_checks(
+    status: FleetStatus, project: Project, hosts: ProjectHosts, risks: Sequence[Check] = ()
+) -> list[Check]:
+    """Return the checks from worst to best. `risks` are those that the verdict does not have."""
     checks = [
-        check
+        _translate_problem(problem, project, hosts)
         for problem in status.problems
         if not is_rollback(problem)
-        for check in _translate_problem(problem, project, hosts)
     ]
+    checks = _merge_closed_ports(checks)
+    checks += risks
     lost = {check.host for check in checks if check.kind in (CheckKind.HOST, CheckKind.DATA_HOST)}
     checks += [
         Check(
@@ -120,22 +122,29 @@ def list_checks(status: FleetStatus, project: Project, hosts: ProjectHosts) -> l
     return sorted(checks, key=lambda check: (levels.index(check.result), check.rank))
 
 
+def _merge_closed_ports(checks: Sequence[Check]) -> list[Check]:
+    """Report a closed port once, if both this machine and the other hosts have noticed it."""
+    failed = [item for item in checks if (item.kind, item.result) == (CheckKind.PORT, Level.FAILED)]
+    reported = {check.host for check in failed if check.since}  # Only an incident has a time.
+    repeated = [check for check in failed if not check.since and check.host in reported]
+    return [check for check in checks if check not in repeated]
+
+
 def is_rollback(problem: Problem) -> bool:
     return problem.kind == ProblemKind.ROLLED_BACK and not problem.symptoms
 
 
-def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) -> Iterator[Check]:
+def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) -> Check:
     adapt, result = build_adapter(project), _choose_result(problem, project)
-    remedy = adapt(problem.next_step)
-    parts = REMEDY.fullmatch(remedy)
+    advice, command = split_remedy(adapt(problem.next_step))
     check = Check(
         kind=_classify_problem(problem, project),
         result=result,
         subject=problem.topic or problem.group.partition(".")[0],
         host=_find_login(problem.hosts, hosts),
         saw=_name_services(adapt(problem.text), project),
-        advice=(parts["advice"] or "") if parts else remedy,
-        command=parts["command"] if parts else "",
+        advice=advice,
+        command=command,
         since=problem.since,
         symptoms=tuple(
             Check(kind=CheckKind.UNCLASSIFIED, result=result, saw=_name_services(text, project))
@@ -145,38 +154,17 @@ def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) 
     if problem.need == Need.FIREWALL and hosts.ports:
         ports = ", ".join(map(str, hosts.ports))
         check = replace(check, saw=f"{check.saw}; {project.service} listens on port {ports}")
-    if problem.kind != ProblemKind.HOST_LOST:
-        yield check
-        return
-    lost = [hosts.logins.get(name, name) for name in problem.hosts]
-    survivors = [login for login in hosts.logins.values() if login not in lost]
-    first, *others = sorted(lost, key=lambda login: login != hosts.data_login)
-    yield replace(_describe_loss(first, survivors, project, hosts), symptoms=check.symptoms)
-    yield from (_describe_loss(login, survivors, project, hosts) for login in others)
+    if problem.kind == ProblemKind.HOST_LOST and check.host:
+        return _describe_loss(check.host, check, hosts)
+    return check
 
 
-def _describe_loss(
-    login: str, survivors: list[str], project: Project, hosts: ProjectHosts
-) -> Check:
-    advice = "start or reconnect the host; or, if it is permanently lost, remove it from DNS"
-    if login != hosts.data_login:
-        return Check(
-            kind=CheckKind.HOST,
-            subject=login,
-            host=login,
-            saw=f"{login} is unreachable",
-            advice=f"{advice} and from the project",
-            command=project.format_command(f"host remove {shlex.quote(login)}"),
-        )
-    options = "".join(f" --host {shlex.quote(survivor)}" for survivor in survivors)
-    return Check(
-        kind=CheckKind.DATA_HOST,
-        subject=login,
-        host=login,
-        saw=f"the host with the data, {login}, is missing",
-        advice=f"{advice} and restore the last backup",
-        command=project.format_command(f"restore{options}"),
-    )
+def _describe_loss(login: str, check: Check, hosts: ProjectHosts) -> Check:
+    check = replace(check, subject=login, host=login)
+    if login == hosts.data_login:
+        saw = f"the host with the data, {login}, is missing"
+        return replace(check, kind=CheckKind.DATA_HOST, saw=saw)
+    return replace(check, kind=CheckKind.HOST, saw=f"{login} is unreachable")
 
 
 def _choose_result(problem: Problem, project: Project) -> Level:
@@ -184,6 +172,9 @@ def _choose_result(problem: Problem, project: Project) -> Level:
         return Level.UNVERIFIED
     if problem.level != Level.AT_RISK or problem.kind not in RISKS:
         return Level.FAILED
+    if problem.kind == ProblemKind.NOTICE and problem.topic.startswith(f"{project.service}-"):
+        # An idle server may get its clients later, unless a SQLite file takes its place.
+        return Level.AT_RISK if USES_SQLITE in problem.text else Level.UNVERIFIED
     return Level.PASSED if _is_site_notice(problem, project) else Level.AT_RISK
 
 

@@ -11,14 +11,17 @@ from stead.cli.project.running import connect_reachable, find_data_entry, open_r
 from stead.cli.project.status_checks import ProjectHosts, list_checks
 from stead.cli.project.status_overview import Findings, build_overview, list_losses
 from stead.cli.project.status_report import StatusReport, StatusRow
+from stead.cli.project.status_risks import list_outdated_packages, list_risks
 from stead.files.project_directory import ProjectDirectory
 from stead.hosts.certificates import list_certificates
 from stead.hosts.host import HostConnection
 from stead.hosts.login import Login
+from supervisor.fleet.project_messages import GetProjectHistory
 from supervisor.model.messages.service_status import ServiceRow
 from supervisor.model.private_network import NETWORK_SERVICE
+from supervisor.model.project_checks import judge_project
 from supervisor.model.reverse_proxy import WEB_SERVER
-from supervisor.model.verdict import is_service_healthy
+from supervisor.model.verdict import Level, is_service_healthy
 
 
 def fetch_report(checkout: ProjectDirectory) -> StatusReport:
@@ -30,10 +33,16 @@ def fetch_report(checkout: ProjectDirectory) -> StatusReport:
             fleet=opened.fleet,
             state=opened.state,
             status=check_status(opened.ring),
+            history=opened.ring.send(GetProjectHistory()).entries,
             certificates=list_certificates(opened.ring) if project.domains else {},
         )
+        risks = list_risks(opened, reachable)
+        checks = list_checks(findings.status, project, _describe_hosts(opened), risks)
+        # The check for updates can be slow, and must not delay the diagnosis of an outage.
+        has_failed = judge_project(checks) is Level.FAILED
         return StatusReport(
-            checks=list_checks(findings.status, project, _describe_hosts(opened)),
+            checks=checks,
+            updates=[] if has_failed else list_outdated_packages(opened, reachable),
             overview=build_overview(findings),
             rows=list(_iter_rows(opened, reachable)),
             losses=list_losses(findings),

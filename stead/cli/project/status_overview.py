@@ -17,6 +17,7 @@ from steadlib.listing import summarize_names
 from supervisor.certificates.messages import CertificateRow
 from supervisor.certificates.validity import find_certificate
 from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.project_history import Command, Entry
 from supervisor.fleet.core.status_types import FleetRevision, RequirementState
 from supervisor.fleet.messages import FleetStatus
 from supervisor.health.core.requirements import Need
@@ -36,6 +37,7 @@ class Findings(Struct, frozen=True, kw_only=True):
     fleet: FleetFile
     state: RingState
     status: FleetStatus
+    history: Sequence[Entry]  # The newest entry is the first.
     certificates: Mapping[str, CertificateRow]  # By name.
 
 
@@ -49,7 +51,7 @@ def build_overview(findings: Findings) -> dict[str, object]:
     has_backups = not state.fleet.declaration.backups.is_declined
     optional = {
         "deployed": describe_deployment(status.history, project.service, release, now_s),
-        "rollout": next((item.text for item in status.problems if is_rollback(item)), ""),
+        "rollout": describe_rollback(findings),
         "maintenance": f"on; to end it: {project.format_command('maintenance off')}"
         if rules.get(MAINTENANCE_KEY)
         else "",
@@ -74,6 +76,15 @@ def build_overview(findings: Findings) -> dict[str, object]:
         else f"no webhook; to configure one: {project.format_command('notify')}"
     )
     return overview
+
+
+def describe_rollback(findings: Findings) -> str:
+    """Describe the last change if it was a rollback, or has been rolled back."""
+    for problem in filter(is_rollback, findings.status.problems):
+        return problem.text
+    if findings.history and findings.history[0].command is Command.ROLLBACK:
+        return f"rolled back by {findings.history[0].by}"
+    return ""
 
 
 def describe_deployment(

@@ -14,6 +14,7 @@ from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import map_concurrently
 from stead.hosts.operations import RunJob
+from stead.hosts.update_check import format_package
 from stead.project import job_scopes, postgresql_rules
 from stead.project.agent_protocol.database_operations import (
     CheckDumpable,
@@ -33,7 +34,6 @@ from stead.project.steps import (
     settings,
     states,
 )
-from stead.project.steps.refresh import format_package
 from stead.project.up import RunContext, check_can_deploy, start_generation_if_outdated
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say

@@ -6,11 +6,8 @@ programs and libraries, which the security updates of a host therefore do not re
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path
-from typing import Final
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
@@ -18,10 +15,10 @@ from hart.runtime.redis_durability import DURABLE_KEY, REDIS, accepts_lost_write
 from hart.version import ident_key
 from stead.hosts import install, running_jobs
 from stead.hosts.build import Builder
-from stead.hosts.local_state import get_state_dir
 from stead.hosts.operations import ListIncludedPackages
 from stead.hosts.plan_files import find_conda_lock
 from stead.hosts.replies import IncludedPackage, PackageUpdate
+from stead.hosts.update_check import format_package, get_last_check_path, list_update_warnings
 from stead.missing_lines import MissingLine
 from stead.project import job_scopes
 from stead.project.agent_protocol.operations import (
@@ -34,14 +31,7 @@ from stead.project.steps.backing_services import READY_TIMEOUT_S, switch_release
 from stead.project.steps.build import open_builder
 from steadlib.cli.console import say, warn
 from steadlib.errors import SteadError
-from steadlib.files import make_dirs, write_atomic
-from supervisor.base import clock
 from supervisor.model.messages.service import LoadOptions, LoadService
-
-# A check queries package indexes, which can take a minute, so `stead status` reuses its result.
-CHECK_PERIOD_S: Final = 86_400.0
-RETRY_PERIOD_S: Final = 3600.0  # This applies instead if the check has failed.
-CHECK_FAILED: Final = "cannot check for outdated runtimes and databases"
 
 
 def list_included_packages(hosts: Hosts) -> list[IncludedPackage]:
@@ -66,7 +56,7 @@ def rebuild_outdated(hosts: Hosts, builder: Builder) -> list[PackageUpdate]:
     for package in included:
         package.has_older_plan |= package.ident == lossy_release
     updates = builder.check_packages(included, should_rebuild=True)
-    get_last_check_path(hosts).unlink(missing_ok=True)
+    get_last_check_path(hosts.project.service).unlink(missing_ok=True)
     for update in updates:
         if update.error:
             warn(f"{format_package(update.ident)} cannot be refreshed: {update.error}")
@@ -144,56 +134,14 @@ def restart_server(hosts: Hosts, builder: Builder, name: str, release: str) -> N
 
 def list_outdated_warnings(hosts: Hosts) -> list[str]:
     """Return a warning for each package that is outdated or could not be checked."""
-    try:
-        included = list_included_packages(hosts)
-    except SteadError as error:
-        return [f"{CHECK_FAILED}: {error}"]
-    now = clock.wall()
-    included = [package for package in included if now - package.built_at > CHECK_PERIOD_S]
-    if not included:
-        return []
-    idents = [package.ident for package in included]
-    path = get_last_check_path(hosts)
-    with suppress(OSError, ValueError, KeyError):
-        last = json.loads(path.read_bytes())
-        if last["idents"] == idents and last["at"] <= now < last["expires"]:
-            return list(last["warnings"])
-
-    def save(warnings: list[str], *, has_failed: bool) -> list[str]:
-        with suppress(SteadError):  # The status must also work with a read-only home directory.
-            make_dirs(path.parent, mode=0o700)
-            expires = now + (RETRY_PERIOD_S if has_failed else CHECK_PERIOD_S)
-            check = {"idents": idents, "at": now, "expires": expires, "warnings": warnings}
-            write_atomic(path, json.dumps(check).encode(), durable=False)
-        return warnings
-
-    next_step = f"next: {hosts.project.format_command('up')} --refresh"
-    # If a script's timeout interrupts the check, the next command must not begin it again.
-    save([f"{CHECK_FAILED}: the last check did not finish; {next_step}"], has_failed=True)
-    say("checking for updates of the runtimes and databases, once a day")
-    try:
-        updates = connect_to_builder(hosts).check_packages(included, should_rebuild=False)
-    except SteadError as error:
-        return save([f"{CHECK_FAILED}: {error}"], has_failed=True)
-    warnings = [describe_update(update, next_step) for update in updates]
-    return save(warnings, has_failed=any(update.error for update in updates))
-
-
-def get_last_check_path(hosts: Hosts) -> Path:
-    return get_state_dir() / "update-checks" / hosts.project.service
+    return list_update_warnings(
+        hosts.project.service,
+        hosts.project.format_command("up"),
+        lambda: list_included_packages(hosts),
+        lambda included: connect_to_builder(hosts).check_packages(included, should_rebuild=False),
+    )
 
 
 def connect_to_builder(hosts: Hosts) -> Builder:
     surveys = install.survey_hosts([host.ssh for host in hosts.configured])
     return open_builder(hosts, connect.connect_builder(hosts, surveys))
-
-
-def describe_update(update: PackageUpdate, next_step: str) -> str:
-    if update.error:
-        return f"{format_package(update.ident)} cannot be checked for updates: {update.error}"
-    return f"{format_package(update.ident)} is outdated: {update.reason}; {next_step}"
-
-
-def format_package(release: str) -> str:
-    ident = Ident.parse(release)
-    return f"{ident.name} {ident.version}"

@@ -50,12 +50,12 @@ from supervisor.features.notifications.core.events import (
     detect_events,
 )
 from supervisor.features.notifications.core.incident_rules import IncidentRules
-from supervisor.features.notifications.core.projects import add_project_details
+from supervisor.features.notifications.core.projects import add_owner_details, add_project_details
 from supervisor.features.notifications.targets import Send
 from supervisor.features.projects.core.verdict import link_causes
 from supervisor.features.projects.project_checks import load_projects
 from supervisor.features.projects.project_views import view_projects
-from supervisor.fleet.core.owner_lookup import choose_adviser
+from supervisor.fleet.core.owner_lookup import choose_adviser, find_document
 from supervisor.gossip.messages import MemberHealth, MemberId
 from supervisor.health.symptoms.core.incidents import Incident, update_incidents
 from supervisor.health.symptoms.ring_symptoms import collect_all_symptoms, get_rollout_statuses
@@ -166,18 +166,23 @@ class Notifier(HostPart):
             adapt_advice(event, choose_adviser(self._host.records, event.detail.get("group", "")))
             for event in new_events
         ]
+        new_events = list(map(self._add_owner_details, new_events))
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 
     async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:
         projects = await load_projects(self._host)
         records = {service: record for service, record, _ in projects}
+        return [add_project_details(event, records, self._list_releases(event)) for event in events]
 
-        def list_releases(event: Event) -> set[str]:
-            members = self._host.census.members(event.detail.get("group", ""))
-            hostname = event.detail.get("host")
-            return {str(peer.pkg) for peer in members if hostname in (None, peer.sys.hostname)}
+    def _add_owner_details(self, event: Event) -> Event:
+        service = event.detail.get("group", "").partition(".")[0]
+        document = find_document(self._host.records, service)
+        return add_owner_details(event, document, self._list_releases(event))
 
-        return [add_project_details(event, records, list_releases(event)) for event in events]
+    def _list_releases(self, event: Event) -> set[str]:
+        members = self._host.census.members(event.detail.get("group", ""))
+        hostname = event.detail.get("host")
+        return {str(peer.pkg) for peer in members if hostname in (None, peer.sys.hostname)}
 
     async def _update_alerts(
         self, state: RingState, rules: IncidentRules, now: float

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from supervisor.features.projects.copies import FILES, DataLoss, has_copy
 from supervisor.features.projects.services import get_archiver_name
 from supervisor.fleet.core.project_record import Record
+from supervisor.health.core.project_remedies import format_ssh_command
 from supervisor.model.backups.backup_state import BACKUP_GRACE_S, BackupState
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.project_checks import (
@@ -105,14 +106,6 @@ def group_by_cause(checks: Iterable[Check], data_host: str) -> list[Check]:
         else:
             groups[check] = []
     return [replace(cause, symptoms=tuple(symptoms)) for cause, symptoms in groups.items()]
-
-
-def format_ssh_command(login: str, script: str) -> str:
-    """Format a remote command. It gets a terminal, on which sudo can ask for a password."""
-    destination = shlex.quote(f"ssh://{login}" if ":" in login else login)
-    if login.startswith("root@"):
-        script = script.replace("sudo ", "")
-    return f"ssh -t {destination} {shlex.quote(script)}"
 
 
 def build_lost_host_check(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from steadlib.linux.firewalls import find_firewall
 from supervisor.api.symptom_source import SymptomSource
-from supervisor.features.doctor.capabilities.probes import find_firewall
 from supervisor.features.projects import project_views
 from supervisor.features.projects.archive_checks import check_archivers, load_archives
 from supervisor.features.projects.project_checks import StoredProject, check_projects, load_projects

@@ -81,8 +81,12 @@ def choose_adviser(records: Records, group: str = "") -> Callable[[str], str]:
     document = choose_document(documents, group.partition(".")[0])
     if len(documents) == 1:
         (document,) = documents
-    owner, entries = document.owner, document.content.declaration.hosts
-    if owner == FLEET_FILE:
+    if document.owner == FLEET_FILE:
         return partial(add_environment, selector=read_selector(records))
+    return build_project_adviser(document.content.declaration)
+
+
+def build_project_adviser(declaration: Declaration) -> Callable[[str], str]:
+    owner, entries = declaration.owner, declaration.hosts
     application, environment = name_application(owner), owner.partition(".")[2]
     return partial(adapt_for_project, service=application, environment=environment, entries=entries)

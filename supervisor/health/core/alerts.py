@@ -13,14 +13,16 @@ reported together.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from steadlib.advice import split_remedy
 from supervisor.health.core.judgement import Verdict
 from supervisor.health.core.observations import Observation, ProblemKind
+from supervisor.health.symptoms.core.crash_and_error_rules import PORT_TOPIC, RELEASE_TOPIC
 from supervisor.model.groups.census import ServiceFailure
 from supervisor.model.symptom import RING_GROUP, IncidentKind, Symptom
 
@@ -39,15 +41,17 @@ class Additions(Struct, frozen=True, kw_only=True):
     """What a verdict adds to the symptoms.
 
     `cause_keys` maps a symptom's key to its cause's. The symptoms in `dismissed_keys` have ended.
+    `remedies` has the advice of each project that a symptom concerns, by the symptom's key.
     """
 
     symptoms: Sequence[Symptom] = ()
     cause_keys: Mapping[str, str] = {}
     dismissed_keys: frozenset[str] = frozenset()
+    remedies: Mapping[str, tuple[str, ...]] = {}
 
     def apply(self, symptoms: Sequence[Symptom]) -> list[Symptom]:
         kept = [symptom for symptom in symptoms if symptom.key not in self.dismissed_keys]
-        everything = [*kept, *self.symptoms]
+        everything = list(map(self._add_remedy, (*kept, *self.symptoms)))
         keys = {symptom.key for symptom in everything}
         return [
             replace(symptom, cause_key=self.cause_keys[symptom.key])
@@ -56,25 +60,45 @@ class Additions(Struct, frozen=True, kw_only=True):
             for symptom in everything
         ]
 
+    def _add_remedy(self, symptom: Symptom) -> Symptom:
+        if not (remedies := self.remedies.get(symptom.key)):
+            return symptom
+        # The traffic check has ruled out other causes for a bad release.
+        may_be_effect = bool(symptom.group) and symptom.topic not in (RELEASE_TOPIC, PORT_TOPIC)
+        return replace(
+            symptom,
+            next_step="; and ".join(remedies),
+            command=split_remedy(remedies[0])[1] if len(remedies) == 1 else "",
+            cause_wait_s=REPORT_AFTER_S if may_be_effect else 0.0,
+        )
+
 
 def combine(verdicts: Iterable[Additions]) -> Additions:
     """Return the additions of several owners, which may have seen the same failure."""
     parts = list(verdicts)
     symptoms = {symptom.key: symptom for part in parts for symptom in part.symptoms}
+    remedies: dict[str, tuple[str, ...]] = {}
+    for part in parts:
+        for key, texts in part.remedies.items():
+            remedies[key] = tuple(dict.fromkeys((*remedies.get(key, ()), *texts)))
     return Additions(
         symptoms=list(symptoms.values()),
+        remedies=remedies,
         cause_keys={key: cause for part in parts for key, cause in part.cause_keys.items()},
         dismissed_keys=frozenset[str]().union(*(part.dismissed_keys for part in parts)),
     )
 
 
 def find_additions(
-    verdict: Verdict, names: Mapping[str, str], former_hosts: Collection[str]
+    verdict: Verdict,
+    names: Mapping[str, str],
+    former_hosts: Collection[str],
+    advise: Callable[[str], str] | None = None,
 ) -> Additions:
     """Return the additions.
 
     `names` has each host's name by its label, and `former_hosts` has the labels of the hosts that
-    were removed from the file.
+    were removed from the file. For a project, `advise` adapts advice to its commands.
     """
     added = {
         item: _build_symptom(item, names.get(item.host, item.host), verdict.now)
@@ -97,8 +121,17 @@ def find_additions(
         for item in verdict.roots
         if item.kind is ProblemKind.HOST_RETIRED and item.host in former_hosts
     )
+    remedies = {}
+    for item, root in verdict.roots.items():
+        # The remedy for an effect of a lost host could revive old data.
+        source = root if root.kind is ProblemKind.HOST_LOST else item
+        if advise is not None and get_key(item) and source.next_step:
+            remedies[get_key(item)] = (advise(source.next_step),)
     return Additions(
-        symptoms=list(unique.values()), cause_keys=cause_keys, dismissed_keys=dismissed_keys
+        symptoms=list(unique.values()),
+        cause_keys=cause_keys,
+        dismissed_keys=dismissed_keys,
+        remedies=remedies,
     )
 
 

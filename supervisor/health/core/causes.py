@@ -23,6 +23,7 @@ from supervisor.health.core.observations import (
     ProblemKind,
 )
 from supervisor.health.core.requirements import Need
+from supervisor.health.symptoms.core.crash_and_error_rules import RESPONSES_TOPIC
 from supervisor.model.reverse_proxy import PROXY_GROUP
 
 K = ProblemKind
@@ -104,12 +105,14 @@ class Causes:
         return chain[-1]
 
     def _find_cause(self, effect: Observation) -> Observation | None:
+        # Failing requests have the same causes as a failed check.
+        kind = K.CHECK_FAILED if effect.incident_topic == RESPONSES_TOPIC else effect.kind
         for rule in RULES:
-            if effect.kind not in rule.effects:
+            if kind not in rule.effects:
                 continue
             for group, host in self._list_places(effect, rule.place):
                 kinds = self._index.get((group, host, rule.needs_outage), {})
-                if cause := next((kinds[kind] for kind in kinds if kind in rule.causes), None):
+                if cause := next((kinds[key] for key in kinds if key in rule.causes), None):
                     return cause
         return None
 

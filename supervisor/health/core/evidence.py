@@ -33,6 +33,7 @@ class CheckReport(Struct, frozen=True):
         idle_ports: The ports that its services export or publish, but do not use for TCP.
         addresses: The IP addresses of the host's interfaces.
         idle_servers: The groups of its database servers that have neither data nor clients.
+        firewall: The name of the host's own firewall, such as `ufw`, if it has one.
     """
 
     rounds: tuple[bytes, ...] = ()
@@ -43,6 +44,7 @@ class CheckReport(Struct, frozen=True):
     idle_ports: tuple[int, ...] = ()
     addresses: tuple[str, ...] = ()
     idle_servers: tuple[str, ...] = ()
+    firewall: str = ""
 
 
 class MissingLeader(Struct, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ from steadlib.listing import summarize_names
 from supervisor.fleet.core import apply_outcome
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.health.core.evidence import Evidence, SecretState
 from supervisor.health.core.observations import (
@@ -28,6 +29,7 @@ from supervisor.health.core.observations import (
     Observation,
     ProblemKind,
 )
+from supervisor.health.core.project_remedies import ProjectRemedies
 from supervisor.health.core.requirements import Need
 from supervisor.health.symptoms.core.crash_and_error_rules import OUTAGE_TOPICS, PORT_TOPIC
 from supervisor.health.symptoms.core.incidents import build_member_symptom, is_broken
@@ -57,9 +59,11 @@ RETRY_STEP: Final = "correct the file and apply it, or try again: stead apply --
 
 
 def list_observations(evidence: Evidence) -> list[Observation]:
+    observations = Observer(evidence).run()
+    if evidence.declaration.owner != FLEET_FILE:
+        observations = list(map(ProjectRemedies(evidence).apply, observations))
     return [
-        replace(item, is_outage=True) if item.kind in OUTAGES else item
-        for item in Observer(evidence).run()
+        replace(item, is_outage=True) if item.kind in OUTAGES else item for item in observations
     ]
 
 

@@ -135,6 +135,8 @@ def _sort_into_clusters(observations: Sequence[Observation]) -> list[list[Observ
         is_progress = item.kind is ProblemKind.CHANGING and bool(item.host)
         detail = item.reason if item.kind in MIXED_KINDS and not is_progress else ""
         key = (item.kind, item.group, detail)
+        if item.kind is ProblemKind.HOST_LOST:  # A project's remedy names the host.
+            key = (item.kind, "", item.next_step)
         if item.kind is ProblemKind.BACKUP:  # All groups share the location, and so its faults.
             key = (item.kind, "", item.reason)
         clusters.setdefault(key, []).append(item)

@@ -15,7 +15,7 @@ from tests.support.lab.laptop import Laptop, format_host_options
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 # Runs `stead` as if the packages and the last check were more than a day old.
 NEXT_DAY = (
-    "import stead; from stead.project.steps import refresh; refresh.CHECK_PERIOD_S = 0; "
+    "import stead; from stead.hosts import update_check; update_check.CHECK_PERIOD_S = 0; "
     "stead.main()"
 )
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from hart.installed.c_library import get_host_glibc, get_host_glibcxx
 from steadlib.linux import procfs
+from steadlib.linux.firewalls import find_firewall
 from steadlib.linux.needrestart import NEEDRESTART_PATH
 from steadlib.linux.reboots import is_reboot_due
 from supervisor.features.doctor.capabilities.messages import Firewall, HostCapabilities
@@ -51,14 +52,6 @@ def probe_host(root: Path = Path("/")) -> HostCapabilities:
         cxx_library=get_host_glibcxx(),
         is_reboot_due=is_reboot_due(root),
     )
-
-
-def find_firewall(root: Path = Path("/")) -> str:
-    """Return "ufw" or "firewalld" if it is enabled, so that advice can use its commands."""
-    if re.search(rb'(?m)^ENABLED="?yes', procfs.read_proc_file(f"{root}/etc/ufw/ufw.conf")):
-        return "ufw"
-    unit = root / "etc/systemd/system/multi-user.target.wants/firewalld.service"
-    return "firewalld" if os.path.lexists(unit) else ""
 
 
 def read_program_label(unit: str) -> str:

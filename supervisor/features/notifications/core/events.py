@@ -200,7 +200,7 @@ def add_page_link(event: Event, base_url: str) -> Event:
 
 def adapt_advice(event: Event, adapt: Callable[[str], str]) -> Event:
     """Return the event with advice for its owner, unless that names its project already."""
-    if "next" not in event.detail or "project" in event.detail:
+    if "next" not in event.detail or not event.detail.keys().isdisjoint(("project", "command")):
         return event
     advice = adapt(event.detail["next"])
     return replace(event, detail={**event.detail, "next": advice})

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from supervisor.features.notifications.core.events import Event
 from supervisor.features.projects.checks import adapt_command
 from supervisor.features.projects.services import list_possible_services
+from supervisor.fleet.core.document import Document
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.core.project_record import Record
 
 
@@ -38,6 +40,29 @@ def add_project_details(
         detail["deployer"] = deployment.by
         detail["commit"] = deployment.commit
         detail["source"] = deployment.source
+    return replace(event, detail=detail)
+
+
+def add_owner_details(event: Event, document: Document, running_releases: Collection[str]) -> Event:
+    """Return the event with its project, commit and deployer. `document` is its group's owner's."""
+    service = event.detail.get("group", "").partition(".")[0]
+    if document.owner == FLEET_FILE or service not in document.content.declaration.services:
+        return event
+    detail = {**event.detail, "project": name_application(document.owner)}
+    releases = [detail["to"]] if "to" in detail else running_releases
+    deployments = {
+        release: revision
+        for revision in reversed(document.history)  # The first one has deployed the release.
+        if (release := revision.releases.get(detail["project"]))
+        if any(release in text for text in releases)
+    }
+    # The commit is omitted if it is ambiguous, or could be mistaken for the result of a rollback.
+    if len(deployments) == 1 and "rollback" not in detail:
+        (revision,) = deployments.values()
+        checkout = revision.checkout
+        detail["deployer"] = revision.author
+        detail["commit"] = checkout.commit if checkout else ""
+        detail["source"] = f"commit {checkout}" if checkout else "a directory without a commit"
     return replace(event, detail=detail)
 
 

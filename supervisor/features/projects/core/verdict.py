@@ -15,6 +15,7 @@ from supervisor.features.projects.copies import DataLoss
 from supervisor.features.projects.core.network_problems import BROKEN_TUNNEL_TOPIC
 from supervisor.features.projects.services import list_possible_services
 from supervisor.fleet.core.project_record import Record
+from supervisor.health.core.project_remedies import format_ssh_command
 from supervisor.health.symptoms.core.crash_and_error_rules import (
     CRASHES_TOPIC,
     PORT_TOPIC,
@@ -214,7 +215,7 @@ def _build_shortage_check(symptom: Symptom, login: str) -> Check:
         host=login,
         saw=f"{symptom.kind} on {symptom.host} ({symptom.failure.reason})",
         advice=advice,
-        command=checks.format_ssh_command(login, script),
+        command=format_ssh_command(login, script),
     )
 
 

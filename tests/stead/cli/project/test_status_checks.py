@@ -95,9 +95,20 @@ def test_a_remedy_ends_with_a_command_for_the_environment():
 )
 def test_a_lost_host_is_reported_once_with_its_remedy(name, kind, command):
     hosts = replace(HOSTS, unreachable={HOSTS.logins[name]: "timed out"})
-    report = translate(build_problem("host lost", group="", hosts=(name,)), hosts=hosts)
+    remedy = f"if it is lost: {command.removesuffix(' --env staging')}"
+    problem = build_problem("host lost", group="", hosts=(name,), next_step=remedy)
+    report = translate(problem, hosts=hosts)
     failed = [(check.kind, check.command) for check in report.checks if check.result == "failed"]
     assert failed == [(kind, command)]
+
+
+def test_a_port_that_both_the_hosts_and_this_machine_find_closed_is_one_check():
+    command = "ssh -t root@web1 'ufw allow 443/tcp'"
+    fields = {"incident_topic": "closed port", "since": 1.0, "next_step": f"open it: {command}"}
+    incident = build_problem("incident", group="web-server.default", need="ports", **fields)
+    checks = translate(incident, build_problem("check failed", group="", need="visit")).checks
+    failed = [(check.kind, check.command) for check in checks if check.result == "failed"]
+    assert failed == [("port", command)]
 
 
 def test_a_host_that_only_this_machine_cannot_reach_fails():
