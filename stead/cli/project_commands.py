@@ -29,6 +29,7 @@ FORWARDED_TO_NAMED_HOST: Final = (
     "svc logs",
     "svc restart",
     "svc run-once",
+    "svc start",
     "svc status",
     "svc stop-job",
 )

@@ -22,6 +22,7 @@ from stead.targets.ssh.connections import Connections
 from steadlib.errors import NotFoundError, UnavailableError, UsageError
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import GetFleet
 from supervisor.model.messages.config_view import ShowConfig
 from supervisor.model.messages.lease import GetElection
@@ -116,6 +117,11 @@ class FleetDatabases:
         # Their running jobs must finish first.
         job_scope = Scope({instance.host: services for instance in instances}, job_wait_s)
         resume = " && ".join(f"stead --on all svc start {name}" for name in services)
+        if self._declaration.owner != FLEET_FILE:  # A project's commands address one host each.
+            starts = (
+                f"stead --on {item.host.label} svc start {item.service}" for item in instances
+            )
+            resume = " && ".join(starts)
         return Application(", ".join(services), instances, job_scope, resume)
 
     def _find_server_host(self, group: str) -> HostConnection:

@@ -89,13 +89,13 @@ def test_a_remedy_ends_with_a_command_for_the_environment():
 @pytest.mark.parametrize(
     ("name", "kind", "command"),
     [
-        ("web1", "data host", "stead restore --host web2 --env staging"),
-        ("web2", "host", "stead host remove web2 --env staging"),
+        ("web1", "data host", "stead restore --env staging --host web2"),
+        ("web2", "host", "stead host remove --env staging web2"),
     ],
 )
 def test_a_lost_host_is_reported_once_with_its_remedy(name, kind, command):
     hosts = replace(HOSTS, unreachable={HOSTS.logins[name]: "timed out"})
-    remedy = f"if it is lost: {command.removesuffix(' --env staging')}"
+    remedy = f"if it is lost: {command.replace(' --env staging', '')}"
     problem = build_problem("host lost", group="", hosts=(name,), next_step=remedy)
     report = translate(problem, hosts=hosts)
     failed = [(check.kind, check.command) for check in report.checks if check.result == "failed"]
