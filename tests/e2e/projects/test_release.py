@@ -13,17 +13,19 @@ from pathlib import Path
 
 import pytest
 
+from stead.cli.project.engine import ENGINE_VARIABLE, uses_fleet_engine
 from tests.support import debian, release_builds
 from tests.support.aws.fake_aws import serving
 from tests.support.lab.installer import install
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import APPLICATIONS
+from tests.support.lab.laptop import APPLICATIONS, Exit
 from tests.support.paths import PROJECT
 from tests.support.tutorials import OWN_HOSTS_TUTORIAL, parse_shell_blocks, run_tutorial
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1400)]
 
 MINIMAL_LAPTOP = ("git", "make", "gcc", "python3-venv", "pipx", "openssh-client", "apt")
+NO_VISITS = "check-from-outside = false"  # These laptops are outside the lab's network.
 
 
 def test_installer_rejects_modified_archive_and_changed_signing_key(
@@ -93,7 +95,7 @@ def create_debian_laptop(system: Path, directory: Path, shared: Path) -> list[st
 def test_tutorial_works_on_debian_with_system_python(
     lab: Lab, release: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """The tutorial runs as written, except for the host names and the CA.
+    """The tutorial runs as written, except for the host names, the CA and the visits.
 
     Afterwards, the test deploys a Django application from the same machine.
     """
@@ -106,6 +108,7 @@ def test_tutorial_works_on_debian_with_system_python(
     )
     # Simulate the loss of the first host before the restore.
     text = text.replace("stead restore", f"ssh {first} sudo systemctl stop ssh\nstead restore")
+    text = text.replace("stead up --host", f"echo '{NO_VISITS}' > stead.toml\nstead up --host")
     (page := tmp_path / "page.md").write_text(
         text.replace("--domain hello", "--certificates internal --domain hello")
     )
@@ -138,17 +141,18 @@ def test_tutorial_works_on_debian_with_system_python(
         "unset XDG_DATA_HOME XDG_STATE_HOME; git config --global user.name Ann; "
         "git config --global user.email ann@example.org"
     )
-    run_tutorial(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", PATH=path)
+    variables = {"PATH": path, ENGINE_VARIABLE: os.environ.get(ENGINE_VARIABLE, "")}
+    run_tutorial(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", **variables)
     warnings = [line for line in (home / "shown").read_text().splitlines() if "warning" in line]
     expected = (
         "the backup has no application data",  # The tutorial explains this warning.
-        "no direct route",  # The laptop is outside the lab's network.
         "no cgroup controller is delegated to Stead",  # This depends on the kernel.
     )
     assert [line for line in warnings if not any(text in line for text in expected)] == []
 
     # This application has a requirements.txt without hashes.
     shop = shutil.copytree(APPLICATIONS / "shop", home / "shop")
+    (shop / "stead.toml").write_text(f"{NO_VISITS}\n")
     up = [
         home / ".local/bin/stead",
         "up",
@@ -201,7 +205,7 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
         *(f"HOME={home}", f"PATH={lab.folder}/bin:{home}/.local/bin:/usr/bin:/bin"),
     ]
 
-    def run(*command: str, cwd: Path) -> str:
+    def run(*command: str, cwd: Path, code: int = 0) -> str:
         result = subprocess.run(
             [*laptop, *command],
             cwd=cwd,
@@ -210,13 +214,17 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
             text=True,
             check=False,
         )
-        assert result.returncode == 0, result.stdout + result.stderr
-        return result.stdout
+        assert result.returncode == code, result.stdout + result.stderr
+        return result.stdout + result.stderr
 
     run("pipx", "install", f"--python={python}", f"git+file://localhost{repository}", cwd=home)
     create_application, _ = parse_shell_blocks(OWN_HOSTS_TUTORIAL.read_text())[0]
     run("sh", "-ec", create_application, cwd=home)
     up = ("stead", "up", f"--host={host}", "--domain=hello.test", "--certificates=internal")
+    if uses_fleet_engine():  # A site that cannot be visited is no success, until the file says so.
+        assert NO_VISITS in run(*up, cwd=home / "hello", code=Exit.UNAVAILABLE)
+        with (home / "hello/stead.toml").open("a") as file:
+            file.write(f"{NO_VISITS}\n")
     run(*up, cwd=home / "hello")
     address = f"hello.test:443:{lab.address(host)}"
     request = ["curl", "-sk", "--noproxy", "*", "--resolve", address, "https://hello.test/"]

@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.owners import owned_by
 from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
@@ -42,3 +43,37 @@ def test_an_alert_of_staging_never_leads_to_production(tmp_path, environment, fi
 
     advice = next(item.detail["next"] for item in events if "next" in item.detail)
     assert shlex.split(advice)[0] == first_word
+
+
+@pytest.mark.long
+def test_the_alerts_of_a_project_name_it_and_one_of_its_commands(tmp_path):
+    events = []
+
+    async def notify(batch):
+        events.extend(batch)
+        return batch, None
+
+    def await_alert(kind):
+        fleet.until("an alert is sent", lambda: any(item.kind == kind for item in events))
+        return next(item.detail for item in events if item.kind == kind)
+
+    with (
+        patch("supervisor.features.notifications.hooks.create_sender", return_value=notify),
+        simulated_fleet(tmp_path, notify=("https://alerts.test/",)) as fleet,
+    ):
+        fleet.publish("t/web/1")
+        first, second = fleet.add_hosts(2)
+        fleet.wait(5)
+        text = 'hosts = { h1 = ["web"], h2 = ["web"] }\n'
+        text += 'service.web-staging = { ident = "t/web", roles = ["web"] }'
+        with owned_by("web.staging"):
+            run(first, "apply", "-", "--yes", stdin=text)
+        first.stub_hook("web-staging", "run", fails(1))
+        first.exit("web-staging", code=1)
+
+        alert = await_alert("crash loop")
+        assert alert["project"] == "web-staging"
+        assert alert["command"].startswith("stead ") and "--env staging" in alert["command"]
+
+        second.power_off()
+        assert await_alert("host lost")["command"] == "stead host remove --env staging h2"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from hart.runtime.postgresql_variant import Variant
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
 from stead.plan.declaration import declare_as_written
@@ -9,6 +10,7 @@ from stead.plan.host_setup import HostSetup
 from stead.plan.postgresql_versions import choose_plans, plan_upgrades
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.planning_messages import GroupFacts
 from tests.support.fleet_planning import build_ring_state
 
@@ -59,3 +61,43 @@ def test_an_earlier_version_or_a_member_that_does_not_serve_is_refused():
         list_upgrades(*build_inputs("postgresql@17", "18.1"))
     with pytest.raises(ConflictError):
         list_upgrades(*build_inputs("postgresql@18", "17.1", serving=()))
+
+
+def build_project_inputs(plan, running="", *, extensions=(), asked=None):
+    services = {
+        "db": {"plan": plan, "roles": ["web"]},
+        "shop": {"plan": ".", "roles": ["web"], "binds": ["postgresql:db.default"]},
+    }
+    document = {"fleet": {"name": "shop"}, "hosts": {"h1": ["web"]}, "service": services}
+    release = f"shop/postgresql/{running}/20270101000000"
+    facts = GroupFacts(members=["h1"], serving=["h1"], release=release)
+    declaration = Declaration(needs={"db": PackageNeeds(release=release, extensions=extensions)})
+    state = build_ring_state(declaration, {"db.default": facts} if running else {})
+    fleet = FleetWithBackups.start_from(parse_fleet_file(document, "-", owner="shop"))
+    return choose_plans(fleet, state, {"shop": asked or Variant()}), state
+
+
+def test_a_project_combines_the_extensions_of_its_file_its_plan_and_its_server():
+    fleet, _ = build_project_inputs("postgresql+vector", asked=Variant(15, frozenset({"postgis"})))
+    assert fleet.plans["db"].text == "postgresql@15+postgis+vector"
+    fleet, _ = build_project_inputs("postgresql", "17.2", extensions=("vector",))
+    assert fleet.plans["db"].text == "postgresql@17+vector"
+    fleet, _ = build_project_inputs("postgresql", "15.18")
+    assert fleet.plans["db"].is_included
+
+
+@pytest.mark.parametrize(
+    ("running", "wanted", "may_return"), [(17, 18, True), (18, 17, True), (16, 18, False)]
+)
+def test_a_project_converts_its_data_in_both_directions_from_version_17(
+    running, wanted, may_return
+):
+    (step,), data = list_upgrades(*build_project_inputs(f"postgresql@{wanted}", f"{running}.1"))
+    assert step.is_removal
+    assert data.may_convert(str(running), str(wanted))
+    assert data.may_convert(str(wanted), str(running)) == may_return
+
+
+def test_a_project_cannot_go_below_version_17():
+    with pytest.raises(ConflictError):
+        list_upgrades(*build_project_inputs("postgresql@16", "17.1"))
