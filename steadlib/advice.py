@@ -62,9 +62,19 @@ PROJECT_COMMAND: Final = (
     r"|notify|password|maintenance o(?:n|ff)|deployer (?:list|remove)|host (?:add|remove|reboot)"
     r"|events|incident list|metrics|why|doctor|ring members|config history|certificate list"
     r"|rollout (?:status|history|skip|resume)"
-    r"|svc (?:status|logs|restart|run-once|stop-job|accept-data))(?![\w-])"
+    r"|svc (?:status|logs|start|restart|run-once|stop-job|accept-data))(?![\w-])"
     r"(?: SERVICE(?:[.-]\w+)*)?+(?![^;,`\n]* --env )"
 )
+
+
+# A remedy that ends with one command, which a program can then run.
+REMEDY: Final = re.compile(r"(?:(?P<advice>.*): )?(?P<command>stead [^;,:`]+|ssh -t \S+ '.*')")
+
+
+def split_remedy(remedy: str) -> tuple[str, str]:
+    """Return the advice of a remedy, and the command with which it ends, or ""."""
+    parts = REMEDY.fullmatch(remedy)
+    return (parts["advice"] or "", parts["command"]) if parts else (remedy, "")
 
 
 def add_environment(advice: str, selector: str) -> str:
