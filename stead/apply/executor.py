@@ -15,6 +15,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from stead.apply.confirmation import confirm
 from stead.apply.final_checks import await_operators, check_requirements, check_visits
 from stead.apply.group_validation import stage_configs

@@ -386,7 +386,8 @@ class ReleaseFinder:
                 cause = "is neither in the depot nor on a host"
                 if self._has_removed_key(recorded.release):
                     cause = "cannot be installed on another host, because its key was removed"
-                    advice = f"add the host to the file, and run {format_command(self._fleet.owner, 'up')}"
+                    command = format_command(self._fleet.owner, "up")
+                    advice = f"edit the file's hosts, and run {command}, which builds it again"
                 raise NotFoundError(f"release {recorded.release}", cause, next=advice)
             return recorded
         key = self._sources[name].key + self._sources[name].local_hash
