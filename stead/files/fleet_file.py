@@ -193,6 +193,7 @@ class FleetFile(Struct, frozen=True, kw_only=True):
     backups: BackupEntry = BackupEntry()
     reboots: DeclaredReboots = DeclaredReboots()
     hosts: dict[str, tuple[str, ...]]  # The roles of each host.
+    unstopped_hosts: tuple[str, ...] | None = None  # None keeps those of the declaration.
     roles: dict[str, dict[str, object]]  # The [role] tables.
     aws_roles: dict[str, AwsRole]
     aws: AwsSettings | None = None  # None if [fleet] has no such table.

@@ -51,7 +51,7 @@ def build_declaration(
     staged_authority: StagedAuthority | None = None,
 ) -> Declaration:
     """Return a file's declaration. `records` has the builds, and the keys that signed them."""
-    previous = state.fleet.declaration
+    previous, unstopped = state.fleet.declaration, fleet.unstopped_hosts
     former_hosts = previous.former_hosts
     if layout.hosts != previous.hosts:
         former_hosts = _list_former_hosts(state, listed_ids=list_pinned(layout))
@@ -94,6 +94,7 @@ def build_declaration(
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
+        unstopped_hosts=previous.unstopped_hosts if unstopped is None else unstopped,
     )
 
 

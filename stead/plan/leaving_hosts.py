@@ -10,11 +10,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.model.private_network import NETWORK_GROUP
+from supervisor.model.reverse_proxy import WEB_SERVER
 
 
 def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[FleetHost]:
@@ -36,6 +39,16 @@ def list_services(host: FleetHost, state: RingState) -> set[str]:
         if host.member_id in group.members and name != NETWORK_GROUP
     }
     return names.union(state.facts.jobs.get(host.member_id, ()))  # A job is in no group.
+
+
+def list_used_by_others(state: RingState, member_ids: Iterable[str]) -> set[str]:
+    """Return the hosts that another owner lists, or that run a service of somebody else."""
+    own = {*state.fleet.declaration.services, WEB_SERVER}
+    hosts = [state.members[key] for key in member_ids if key in state.members]
+    busy = {
+        host.member_id for host in hosts if host.claimed_roles or list_services(host, state) - own
+    }
+    return busy | state.list_foreign_hosts()
 
 
 def _list_managed_services(host: FleetHost) -> set[str]:

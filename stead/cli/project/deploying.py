@@ -123,7 +123,7 @@ def deploy(
         if adjust is not None:
             fleet, options = adjust(target, fleet, options, state)
             state = target.ring.fetch_state()
-        connections.fleet = target.machines.fleet = fleet
+        connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
             _apply_with_required_values(checkout, target, fleet, options, state)
         except SteadError:

@@ -20,6 +20,7 @@ from stead.cli.project.connecting import find_ring_name
 from stead.cli.project.data_checks import refuse_split_data
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
+from stead.cli.project.unstopped_hosts import look_for_hosts
 from stead.cli.project.webhook import share_webhook
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -37,6 +38,7 @@ from stead.targets.ssh.apply import open_target
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.earlier_hosts import list_earlier_hosts, list_known_hosts
 from stead.targets.ssh.setup import Setup
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
@@ -58,6 +60,7 @@ class HostChange:
         self._connections, self._options = connections, options
         self._yes, self._force = yes, force
         self._reviewed_hosts: dict[str, DeclaredHost] | None = None
+        self._silent_entries: list[str] = []  # The hosts that were lost earlier, and still are.
         self.departure: Departure | None = None
 
     def prepare(self, options: ApplyOptions) -> None:
@@ -90,22 +93,56 @@ class HostChange:
         if self._reviewed_hosts == state.fleet.declaration.hosts:
             return
         self._reviewed_hosts = state.fleet.declaration.hosts
-        self.departure = plan_departure(project, connections, state, self._options)
+        sighting = look_for_hosts(
+            connections, state, self._select_unstopped(state.fleet.declaration.unstopped_hosts)
+        )
+        self._silent_entries = sighting.silent
+        self.departure = plan_departure(
+            project, connections, state, self._options, sighting.returned
+        )
         refuse_split_data(project, connections, state)
         if self.departure is None:
             return
         self._refuse_outdated_file(self.departure)
-        jobs = self._select_jobs(self.departure.reachable, state)
+        jobs = self._select_jobs(self._list_draining(), state)
         confirm_plan(self.departure.plan, yes=self._yes, notes=running_jobs.plan(jobs))
 
     def end_jobs(self, plan: FleetPlan) -> None:
         """Wait for the jobs that would lose their host or a server, or interrupt them."""
         declaration = plan.state.fleet.declaration
-        entries = list(self.departure.reachable) if self.departure else []
+        entries = self._list_draining()
         servers = declaration.services.keys() - {self._project.service}
         if any(line.subject.partition(".")[0] in servers for line in plan.list_lines()):
             entries += self._connections.usable
         teardown.end_jobs(self._select_jobs(entries, plan.state))
+
+    def add_unstopped_hosts(self, fleet: FleetFile) -> FleetFile:
+        """Return the file with the lost hosts that later commands must try to stop."""
+        lost = self.departure.list_unstopped() if self.departure else []
+        entries = self._select_unstopped([*self._silent_entries, *lost])
+        for login in map(Login.parse, entries):
+            say(
+                f"{login.label} is unreachable. If it comes back online, run "
+                f"{self._project.format_command('up')} to stop it; if it is permanently lost: "
+                f"{self._project.format_command('host remove')} --forget {login}"
+            )
+        return replace(fleet, unstopped_hosts=tuple(sorted(entries)))
+
+    def _select_unstopped(self, entries: Iterable[str]) -> list[str]:
+        """Leave out the hosts that the file lists again, or that the user calls permanently lost."""
+        listed, options = {login.label for login in self._project.hosts}, self._options
+        return [
+            entry
+            for entry in entries
+            if Login.parse(entry).label not in listed
+            and not (options.forgets and options.names(entry))
+        ]
+
+    def _list_draining(self) -> list[str]:
+        """Return the leaving hosts whose jobs count. Those of a returned one use outdated data."""
+        if self.departure is None:
+            return []
+        return [key for key in self.departure.reachable if key not in self.departure.returned]
 
     def choose_rotations(self, state: RingState, fleet: FleetFile) -> tuple[str, ...]:
         """Return the generated secrets that the deployment replaces, because a host is lost."""

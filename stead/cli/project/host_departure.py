@@ -7,7 +7,7 @@ be reached, and *shared* if anything else uses it. An *entry* names a host, as i
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from typing import Final
 
 from msgspec import Struct
@@ -28,7 +28,7 @@ from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Prune
 from stead.plan.host_backups import describe_lost_backups, list_lost_backups
-from stead.plan.leaving_hosts import list_services
+from stead.plan.leaving_hosts import list_used_by_others
 from stead.plan.ring_state import RingState
 from stead.plan.secrets import lost_readers
 from stead.targets.ssh import teardown
@@ -47,7 +47,7 @@ from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from steadlib.spelling import did_you_mean
 from supervisor.fleet.core.backup_rules import is_key_group
-from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
+from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 from supervisor.ring.lock.core.trust import PERMIT_SECRET
 
@@ -77,8 +77,8 @@ class Departure(Struct, frozen=True, kw_only=True):
 
     Attributes:
         entries: The hosts that the file has dropped.
-        reachable: Those of them that can be stopped.
-        expelled: Those of these that have returned after their expulsion, and still run.
+        reachable: The hosts that can be stopped.
+        returned: Those of these that were lost and expelled earlier, and run again.
         lost: The members that cannot, by member ID. These include former identities.
     """
 
@@ -86,17 +86,22 @@ class Departure(Struct, frozen=True, kw_only=True):
     options: HostOptions
     entries: tuple[str, ...]
     reachable: tuple[str, ...]
-    expelled: tuple[str, ...]
+    returned: tuple[str, ...]
     lost: dict[str, LostHost]
     removal: HostRemoval
     plan: tuple[str, ...] = ()
+
+    def list_unstopped(self) -> list[str]:
+        """Return the entries of the lost hosts that are expelled."""
+        names = {host.name for host in self.lost.values() if not host.is_shared}
+        return [entry for entry in self.entries if str(Login.parse(entry)) in names]
 
     def finish(self, connections: Connections) -> None:
         """Clean, stop and expel the hosts, from which the deployment has unloaded the project."""
         purged = [key for key in self.reachable if self.options.purges and self.options.names(key)]
         connections.acquire_both_mutexes(self.reachable, "host remove")
         # If this fails, the host is still in the ring, where a repeated command finds it.
-        members = (connections.open_member(entry) for entry in purged if entry not in self.expelled)
+        members = (connections.open_member(entry) for entry in purged if entry not in self.returned)
         map_concurrently(members, self._delete_files)
         self.removal.finish(connections, store_ring_key=None, purge=False)
         cleaned = [entry for entry in self.reachable if entry not in connections.failures]
@@ -138,10 +143,18 @@ class Departure(Struct, frozen=True, kw_only=True):
 
 
 def plan_departure(
-    project: Project, connections: Connections, state: RingState, options: HostOptions
+    project: Project,
+    connections: Connections,
+    state: RingState,
+    options: HostOptions,
+    returned: dict[str, str],
 ) -> Departure | None:
-    """Inspect the leaving hosts, if there are any, and refuse a removal that would lose data."""
-    member_ids = _find_leaving(project, connections, state, options)
+    """Inspect the leaving hosts, if there are any, and refuse a removal that would lose data.
+
+    `returned` has the member IDs of the expelled hosts that run again, by entry.
+    """
+    leaving = _find_leaving(project, connections, state, options)
+    member_ids = leaving | returned
     stranded = _find_stranded(connections, state, member_ids.values())
     if not member_ids and not stranded:
         return None
@@ -154,7 +167,7 @@ def plan_departure(
     connections.try_each(identify, member_ids, is_quiet=True)
     unreachable = {key: member_ids[key] for key in member_ids if key in connections.failures}
     _await_loss(connections, unreachable)
-    shared_ids = _list_shared(state, member_ids.values())
+    shared_ids = list_used_by_others(state, member_ids.values())
     lost = stranded | {
         member_id: LostHost(name=str(Login.parse(entry)), is_shared=member_id in shared_ids)
         for entry, member_id in unreachable.items()
@@ -165,16 +178,16 @@ def plan_departure(
     departure = Departure(
         project=project,
         options=options,
-        entries=tuple(member_ids),
+        entries=tuple(leaving),
         reachable=reachable,
-        expelled=tuple(entry for entry in reachable if not state.is_reachable(member_ids[entry])),
+        returned=tuple(returned),
         lost={key: _add_secrets(host, key, project, state) for key, host in lost.items()},
         removal=replace(removal, expelled_ids=(*removal.expelled_ids, *expelled)),
     )
     losses = refuse_data_loss(
-        project, connections, state, member_ids, may_leave_data=options.may_leave_data
+        project, connections, state, leaving, may_leave_data=options.may_leave_data
     )
-    lost_backups = list_lost_backups(state, member_ids.values())
+    lost_backups = list_lost_backups(state, leaving.values())
     notes = filter(None, (describe_lost_backups(item, is_purge=False) for item in lost_backups))
     return replace(departure, plan=(*losses, *_describe(departure), *notes))
 
@@ -197,7 +210,7 @@ def _find_stranded(
             if present_id and present_id != host.member_id:
                 name = str(Login.parse(entry))
                 stranded[host.member_id] = LostHost(name=name, is_reinstalled=True)
-    others = {*leaving_ids, *state.list_reachable(), *_list_shared(state, stranded)}
+    others = {*leaving_ids, *state.list_reachable(), *list_used_by_others(state, stranded)}
     return {key: host for key, host in stranded.items() if key not in others}
 
 
@@ -240,7 +253,8 @@ def _find_leaving(
         for entry, host in declared.items()
         if Login.parse(entry).label not in staying and host.member_id not in staying_ids
     }
-    known = {Login.parse(entry).label for entry in declared}
+    unstopped = state.fleet.declaration.unstopped_hosts
+    known = {Login.parse(entry).label for entry in (*declared, *unstopped)}
     for login in options.removed:
         if login.label in known:
             continue
@@ -260,25 +274,16 @@ def _read_member_id(connections: Connections, entry: str) -> str:
 
 
 def _find_former_member(connections: Connections, state: RingState, login: Login) -> str:
-    """Return the ID of a host that an earlier command has removed, but could not stop."""
+    """Return the ID of a host that an earlier command has removed, but has left in the ring."""
     connections.add_former_hosts([login.to_entry()])
     former = state.members.keys() & state.fleet.declaration.former_hosts
     if member_id := _read_member_id(connections, login.to_entry()):
-        has_returned = not state.is_reachable(member_id) and _runs_only_project(connections, login)
-        return member_id if member_id in former or has_returned else ""
+        return member_id if member_id in former else ""
     names = {login.host, login.host.partition(".")[0]}
     matches = [
         key for key in former if names & {state.members[key].name, state.members[key].address}
     ]
     return matches[0] if len(matches) == 1 else ""
-
-
-def _runs_only_project(connections: Connections, login: Login) -> bool:
-    """Return whether an expelled host takes itself for a host of the project, and nothing else."""
-    member_id = connections.open_member(login.to_entry()).member_id
-    own_state = connections.read_state(login.to_entry())
-    is_listed = member_id in own_state.fleet.declaration.list_member_ids()
-    return is_listed and member_id not in _list_shared(own_state, [member_id])
 
 
 def _await_loss(connections: Connections, member_ids: dict[str, str]) -> None:
@@ -296,21 +301,14 @@ def _await_loss(connections: Connections, member_ids: dict[str, str]) -> None:
             )
 
 
-def _list_shared(state: RingState, member_ids: Iterable[str]) -> set[str]:
-    """Return the hosts that another owner lists, or that run a service of somebody else."""
-    own = {*state.fleet.declaration.services, WEB_SERVER}
-    hosts = [state.members[key] for key in member_ids if key in state.members]
-    busy = {
-        host.member_id for host in hosts if host.claimed_roles or list_services(host, state) - own
-    }
-    return busy | state.list_foreign_hosts()
-
-
 def _describe(departure: Departure) -> list[str]:
     service, options, lines = departure.project.service, departure.options, []
     for entry in departure.reachable:
         label = Login.parse(entry).label
-        lines.append(f"{label}: drain and stop {service}; remove the host from DNS first")
+        if entry in departure.returned:
+            lines.append(f"{label} is back online with outdated data: stop {service} on that host")
+        else:
+            lines.append(f"{label}: drain and stop {service}; remove the host from DNS first")
         if options.purges and options.names(entry):
             lines.append(f"{label}: delete all files of {service}, including its data")
     for host in departure.lost.values():

@@ -12,6 +12,7 @@ from stead.cli.project.status_checks import ProjectHosts, list_checks
 from stead.cli.project.status_overview import Findings, build_overview, list_losses
 from stead.cli.project.status_report import StatusReport, StatusRow
 from stead.cli.project.status_risks import list_outdated_packages, list_risks
+from stead.cli.project.unstopped_hosts import check_returned_hosts
 from stead.files.project_directory import ProjectDirectory
 from stead.hosts.certificates import list_certificates
 from stead.hosts.host import HostConnection
@@ -37,6 +38,7 @@ def fetch_report(checkout: ProjectDirectory) -> StatusReport:
             certificates=list_certificates(opened.ring) if project.domains else {},
         )
         risks = list_risks(opened, reachable)
+        risks += check_returned_hosts(project, opened.connections, opened.state)
         checks = list_checks(findings.status, project, _describe_hosts(opened), risks)
         # The check for updates can be slow, and must not delay the diagnosis of an outage.
         has_failed = judge_project(checks) is Level.FAILED

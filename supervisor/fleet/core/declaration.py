@@ -266,6 +266,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
+    # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
+    unstopped_hosts: tuple[str, ...] = ()
 
     @property
     def chooses_addresses(self) -> bool:

@@ -109,9 +109,11 @@ def test_a_lost_host_is_locked_out_of_the_ring_and_the_database(ann: Laptop, lab
     assert known_key.strip() not in lab.run(first, READ_RING_KEYS).stdout
     assert ann.json("status")["problems"] == []
 
-    # If the host returns, it is outside the ring, and repeating the command stops the project.
+    # If the host returns, it is outside the ring, and the next deployment stops the project there.
     lab.power_on(second)
     lab.run(second, "stead sup status --wait 90")
     assert "web2" not in lab.run(first, "stead ring members | grep alive").stdout
-    ann.stead("host", "remove", second, "--yes")
+    assert second in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    ann.stead("up", "--yes")
     assert lab.run(second, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
+    assert ann.json("status")["problems"] == []

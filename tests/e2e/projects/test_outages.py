@@ -139,13 +139,16 @@ def test_alerts_for_bad_release_and_for_lost_and_returning_database_host(ann, la
         assert "symptom: greeter-redis is down" in ann.stead("status", code=Exit.PROBLEM_FOUND)
         assert storage in project.status["backup"]
         project.run_remedy(f"{command} --yes")
-        project.await_recovery([second], ("former host",))
+        project.await_recovery([second])
 
-    # The lost host returns with outdated data. The remedy stops Stead on it.
+    # The expelled host returns with outdated data. The status's remedy stops the project on it.
     lab.power_on(first)
-    project.run_remedy(f"{project.await_alert('returned host')['command']} --yes")
-    project.await_recovery([second])
-    assert lab.run(first, "systemctl is-active stead").stdout == "inactive\n"
+    lab.run(first, "stead sup status --wait 90")
+    check = ann.json("status", code=Exit.PROBLEM_FOUND)["checks"][0]
+    assert check["kind"] == "returned host"
+    ann.stead(*check["command"].split()[1:], "--yes")
+    assert ann.json("status")["problems"] == []
+    assert lab.run(first, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
 
 
 def test_alerts_for_closed_port_broken_tunnel_and_full_disk(ann, lab):
