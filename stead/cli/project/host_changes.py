@@ -129,7 +129,7 @@ class HostChange:
         return replace(fleet, unstopped_hosts=tuple(sorted(entries)))
 
     def _select_unstopped(self, entries: Iterable[str]) -> list[str]:
-        """Leave out the hosts that the file lists again, or that the user calls permanently lost."""
+        """Leave out the hosts that the file lists again, or that are named with --forget."""
         listed, options = {login.label for login in self._project.hosts}, self._options
         return [
             entry
