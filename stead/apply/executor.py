@@ -169,7 +169,7 @@ class Executor:
             groups=step.groups,
             retry=step.retry,
             successors=step.successors,
-            command=self._options.command,
+            project_command=self._options.command,
         )
         if self._options.author:
             request = replace(request, by=self._options.author)

@@ -114,7 +114,7 @@ class PublishFleet(Request[int], tag="fleet publish"):
     # For each service that hosts lose, the services that need its ports or its data there.
     successors: dict[str, tuple[str, ...]] = {}
     earlier_entries: tuple[Entry, ...] | None = None  # The history of a project that is converted.
-    command: Command = Command.UP  # What a project's history shows for this revision.
+    project_command: Command = Command.UP  # What a project's history shows for this revision.
 
 
 class ShareDepotToken(Request[None], tag="fleet depot token"):

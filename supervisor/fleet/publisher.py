@@ -103,7 +103,7 @@ async def stage_configs(host: Host, request: StageConfigs, _: ProgressCallback) 
 @handler()
 async def publish_fleet(host: Host, request: PublishFleet, say: ProgressCallback) -> int:
     is_restore = any(group.has_variables for group in (request.groups or {}).values())
-    command = Command.RESTORE if is_restore else request.command
+    command = Command.RESTORE if is_restore else request.project_command
     return await publish_checked(host, request, say, command=command)
 
 

@@ -62,7 +62,7 @@ def refuse_data_loss(
     for entry, member_id in leaving.items():
         login = Login.parse(entry)
         if entry in connections.failures:
-            names = _list_sole_data(state, member_id, leaving.values())
+            names = list_sole_data(state, member_id, leaving.values())
             hosts = "".join(f" --host {host}" for host in project.hosts)
             remedy = f"restore it with {project.format_command('restore')}{hosts}; or"
         else:
@@ -96,7 +96,7 @@ def _list_server_kinds(project: Project, state: RingState) -> list[str]:
     return [*declared, project.database]
 
 
-def _list_sole_data(state: RingState, member_id: str, leaving_ids: Iterable[str]) -> list[str]:
+def list_sole_data(state: RingState, member_id: str, leaving_ids: Iterable[str]) -> list[str]:
     """Return the services whose data a member has, and no host that stays."""
     leaving = set(leaving_ids)
     return [

@@ -28,6 +28,7 @@ from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
+from stead.cli.project.leaving_data import accept_missing_data
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
@@ -125,7 +126,13 @@ def deploy(
             state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
-            _apply_with_required_values(checkout, target, fleet, options, state)
+            if adjust is None and change.departure and change.departure.lost_data:
+                publishing = replace(options, wait_s=0)
+                _apply_with_required_values(checkout, target, fleet, publishing, state)
+                accept_missing_data(target.ring, change.departure.lost_data, options.wait_s)
+                apply_to_target(target, fleet, replace(options, rotated_secrets=()))
+            else:
+                _apply_with_required_values(checkout, target, fleet, options, state)
         except SteadError:
             _save_published_hosts(checkout, target, fleet, state)
             raise

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.cli.project.data_checks import refuse_data_loss
+from stead.cli.project.data_checks import list_sole_data, refuse_data_loss
 from stead.files.project_file import Project
 from stead.hosts.departure_rules import (
     BACKUP_KEYS,
@@ -80,6 +80,7 @@ class Departure(Struct, frozen=True, kw_only=True):
         reachable: The hosts that can be stopped.
         returned: Those of these that were lost and expelled earlier, and run again.
         lost: The members that cannot, by member ID. These include former identities.
+        lost_data: The services that must start without the data that a lost host has.
     """
 
     project: Project
@@ -90,6 +91,7 @@ class Departure(Struct, frozen=True, kw_only=True):
     lost: dict[str, LostHost]
     removal: HostRemoval
     plan: tuple[str, ...] = ()
+    lost_data: tuple[str, ...] = ()
 
     def list_unstopped(self) -> list[str]:
         """Return the entries of the lost hosts that are expelled."""
@@ -189,7 +191,13 @@ def plan_departure(
     )
     lost_backups = list_lost_backups(state, leaving.values())
     notes = filter(None, (describe_lost_backups(item, is_purge=False) for item in lost_backups))
-    return replace(departure, plan=(*losses, *_describe(departure), *notes))
+    lost_data = {
+        name
+        for key in unreachable.values()
+        for name in list_sole_data(state, key, leaving.values())
+    }
+    plan = (*losses, *_describe(departure), *notes)
+    return replace(departure, plan=plan, lost_data=tuple(sorted(lost_data)))
 
 
 def _find_stranded(

@@ -117,3 +117,18 @@ def test_a_lost_host_is_locked_out_of_the_ring_and_the_database(ann: Laptop, lab
     ann.stead("up", "--yes")
     assert lab.run(second, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
     assert ann.json("status")["problems"] == []
+
+
+def test_a_project_continues_without_the_database_of_a_lost_host(ann: Laptop, lab: Lab) -> None:
+    first, second = hosts = lab.boot(2)
+    create_stateful_project(ann, "redis", has_files=False)
+    ann.commit("stead.toml", "backup-at = ", 'backup-at = "never"\n# ')
+    ann.stead("up", *format_host_options(hosts))
+    lab.power_off(first)
+
+    removal = ("host", "remove", first, "--forget", "--yes")
+    ann.stead(*removal, code=Exit.CONFLICT)
+    ann.stead(*removal, "--leave-data")
+
+    assert lab.get(second, DOMAIN, secure=False) == "fine"
+    assert ann.json("status")["problems"] == []

@@ -8,7 +8,11 @@ from unittest.mock import patch
 import pytest
 
 from stead.plan.implied.postgresql_standbys import count_synchronous_hosts
+from stead.plan.ring_state import RingState
+from stead.plan.secrets.lost_readers import choose_rotations
 from steadlib.errors import ConfigError, ConflictError
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.planning_messages import InspectRing
 from tests.support.fleet_planning import imply_nothing
 from tests.support.paths import PROJECT
 from tests.support.sim.fleet.commands import run
@@ -21,6 +25,7 @@ from tests.support.sim.fleet.fleet_files import (
     read_stored_config,
     refuse,
 )
+from tests.support.sim.fleet.owners import read_state
 from tests.support.sim.fleet.service import DEFAULTS, PACKAGE
 
 pytestmark = pytest.mark.simulation
@@ -119,6 +124,31 @@ def test_each_client_gets_its_own_account_database_and_password(fleet):
     assert read_secret(fleet, "shop", "postgresql.password") != passwords[0]
     apply(fleet, build_file(declare("shop"), server=server), "--yes")
     assert list_databases(fleet) == {"shop_user": "shop_db"}
+
+
+@pytest.mark.long
+def test_only_a_database_password_is_rotated_because_its_reader_is_lost(fleet):
+    publish_client(fleet, "shop", files=SESSION_KEY)
+    text = build_file(declare("shop"))
+    apply(fleet, text, "--yes")
+    host, lost = fleet.hosts
+    lost_ids, keys = [lost.internals.sys.member_id], ("postgresql.password", "env.SECRET_KEY")
+    password, session_key = (read_secret(fleet, "shop", key) for key in keys)
+    fleet.lose_host(lost)
+    fleet.wait(60)
+
+    def choose(services=("shop", "postgresql")):
+        facts = InspectRing.read_reply(host.send_command(InspectRing.command_name()))
+        state = RingState.build(facts, read_state(host, FLEET_FILE))
+        return choose_rotations(state, lost_ids, services)
+
+    assert choose(services=["shop"]) == ()
+    (name,) = choose()
+    apply(fleet, text.replace('h2 = ["app"]', ""), "--yes", "--rotate", name)
+
+    assert read_secret(fleet, "shop", "postgresql.password") != password
+    assert read_secret(fleet, "shop", "env.SECRET_KEY") == session_key
+    assert choose() == ()  # A repeated command does not rotate it again.
 
 
 @pytest.mark.parametrize("topology", ["standalone", "leader"])
