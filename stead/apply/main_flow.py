@@ -20,7 +20,12 @@ from stead.apply.executor import Executor
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.build_machines import BuildMachines
 from stead.apply.packages.releases import BuildOptions
-from stead.apply.plan_and_result_output import show_plan, show_result, show_services
+from stead.apply.plan_and_result_output import (
+    show_plan,
+    show_plan_without_ring,
+    show_result,
+    show_services,
+)
 from stead.apply.plan_inputs import BuiltFleet, build_fleet, read_plan
 from stead.apply.ring import Ring
 from stead.apply.target import Target
@@ -29,6 +34,7 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.data_and_backups import describe_transfers
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.host_setup import HostSetup
+from stead.plan.owner_change import find_project
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say, warn
 from steadlib.errors import (
@@ -43,6 +49,7 @@ from supervisor.fleet.core.owners import describe_revision
 from supervisor.fleet.messages import GetFleet
 from supervisor.model.host_file.host_plan import DesiredHost
 lazy from stead.apply.image_volumes import add_missing_volumes
+lazy from stead.apply.owner_change import take_over_project
 
 
 def apply_fleet(fleet: FleetFile, options: ApplyOptions) -> int:
@@ -62,6 +69,12 @@ def apply_to_target(
 
     `state` is that of the ring, if the caller has just fetched it.
     """
+    if options.projects:
+        state = state or target.ring.fetch_state(fleet.aws_roles)
+        if owner := find_project(fleet, state, options.projects):
+            line, state = take_over_project(target, fleet, options, owner), None
+            if options.dry_run:  # The further steps depend on this one.
+                return show_plan_without_ring(fleet, [*target.setup.lines, line], (), options)
     try:
         return apply_once(target, fleet, options, state)
     except ServiceError:

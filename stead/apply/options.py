@@ -30,5 +30,6 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     requires_upgrade: bool = False  # Whether a failed upgrade of Stead fails the command.
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
     holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.
+    projects: tuple[str, ...] = ()  # The owners in the stead.toml beside a fleet file.
     # It gets each plan after the confirmation, and may still wait or refuse.
     before_steps: Callable[[FleetPlan], None] = lambda _: None

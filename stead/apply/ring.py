@@ -16,7 +16,7 @@ from supervisor.base.control.client import PartCallback
 from supervisor.base.control.messages import Request
 from supervisor.client import sending
 from supervisor.fleet.core.document import UNVERSIONED_FORMAT
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, build_taken_over_error
 from supervisor.fleet.messages import GetFleet, OwnerRequest, build_format_error
 from supervisor.fleet.planning_messages import InspectRing
 from supervisor.ring.remote_commands.client import URL_VARIABLE
@@ -79,5 +79,7 @@ class Ring:
             raise build_too_old_error("the supervisor")
         if fleet.declaration.owner != self.owner:  # It knows only the fleet file.
             raise build_format_error("the supervisor")
+        if any(self.owner in item.former_projects for item in fleet.other_declarations):
+            raise build_taken_over_error(self.owner)
         self.member_id = facts.member_id
         return RingState.build(facts, fleet)

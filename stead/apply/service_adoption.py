@@ -33,7 +33,7 @@ def take_over(ring: Ring, step: TakeOverServices) -> None:
     """Have the hosts adopt their services."""
     fleet, state, declaration, (line,) = step.fleet, step.state, step.declaration, step.lines
     running = list_running(fleet, state)
-    specs = _read_specs(ring, state, running)
+    specs = read_specs(ring, state, running)
     services = {
         name: DeclaredService(spec.render(), declaration.services[name].roles)
         for name, spec in specs.items()
@@ -61,7 +61,7 @@ def take_over(ring: Ring, step: TakeOverServices) -> None:
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
 
 
-def _read_specs(
+def read_specs(
     ring: Ring, state: RingState, running: Mapping[str, list[str]]
 ) -> dict[str, ServiceSpec]:
     """Return the loaded spec of each service. Raise ConflictError if its hosts disagree."""

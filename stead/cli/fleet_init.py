@@ -19,9 +19,13 @@ from hart.toml import dumps
 from stead.apply.ring import Ring
 from stead.cli.fleet.export import export_declaration, survey_hosts
 from stead.cli.fleet.from_project import adapt_document, choose_role
+from stead.cli.project.connecting import open_project
+from stead.cli.project.engine import uses_fleet_engine
+from stead.cli.project.fleet_writing import build_document
 from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.environments import FLEET_FILE
+from stead.files.project_directory import find_project
 from stead.hosts.host import HostConnection
 from stead.hosts.operations import Forward, ReadFile
 from stead.project.hosts import Host, Hosts
@@ -72,10 +76,15 @@ def init(environment: str, *, as_json: bool) -> None:
 
     Example:  stead fleet init
     """
+    checkout = find_project(environment)
+    path, project = checkout.path / FLEET_FILE, checkout.project
+    if path.exists():
+        raise ConflictError(str(path), "already exists", next="move it away, or edit it")
+    if uses_fleet_engine():
+        with open_project(checkout) as opened:
+            write_file(path, build_document(opened), as_json=as_json)
+        return
     with connect_hosts(environment) as hosts:
-        path, project = hosts.project_dir / FLEET_FILE, hosts.project
-        if path.exists():
-            raise ConflictError(str(path), "already exists", next="move it away, or edit it")
         hosts.require_all_connected("the fleet file would lack that host")
         hosts.choose_running_host()
         record = hosts.project_record
@@ -94,13 +103,17 @@ def init(environment: str, *, as_json: bool) -> None:
         surveyed = survey_hosts(ring, replace(state, members=members), names)
         document = export_declaration(ring, state, assign_roles(hosts, surveyed))
         keys = {"origin_keys": paths} if (paths := save_deployer_keys(hosts)) else {}
-        text = dumps(adapt_document(document, project, choose_settings(hosts) | keys))
-        write_atomic(path, (HEADER + join_array_lines(text)).encode(), mode=0o644)
+        document = adapt_document(document, project, choose_settings(hosts) | keys)
     if project.database:
         warn(
             "DATABASE_URL has the server's present address, and cannot follow a standby; next: "
             'before you add one, put DATABASE_URL = "postgresql.url" in the plan\'s [connections]'
         )
+    write_file(path, document, as_json=as_json)
+
+
+def write_file(path: Path, document: Mapping[str, Any], *, as_json: bool) -> None:
+    write_atomic(path, (HEADER + join_array_lines(dumps(document))).encode(), mode=0o644)
     message = f"wrote {path}; next: review and commit it, and run stead apply"
     show_outcome({"file": str(path)}, message, as_json=as_json)
 

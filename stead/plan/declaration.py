@@ -94,6 +94,7 @@ def build_declaration(
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=former_hosts,
+        former_projects=previous.former_projects,
     )
 
 

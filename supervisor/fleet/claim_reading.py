@@ -115,7 +115,8 @@ def refuse_taken_claims(
                 routes=frozenset(routes),
             )
         )
-    declared = [claim for claim in list_claims(view.host) if claim.owner is not None]
+    ignored_owners = (None, *declaration.former_projects)
+    declared = [claim for claim in list_claims(view.host) if claim.owner not in ignored_owners]
     host_names = {host.member_id: host.label for host in view.hosts}
     if conflicts := list(claims.find_conflicts(wanted, declared, view.owner)):
         raise joined([conflict.build_error(host_names) for conflict in conflicts])

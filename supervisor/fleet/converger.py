@@ -41,7 +41,7 @@ from supervisor.base.text import shorten_line
 from supervisor.fleet import permits
 from supervisor.fleet.core import host_reports
 from supervisor.fleet.core.declaration_validation import SUBJECT
-from supervisor.fleet.core.document import FORMAT, Document, pack, read_document
+from supervisor.fleet.core.document import FORMAT, Document, is_taken_over, pack, read_document
 from supervisor.fleet.core.document_format_1 import REJECTIONS_FACT, REJECTIONS_KEY
 from supervisor.fleet.core.host_reports import Report
 from supervisor.fleet.core.owner_lookup import iter_documents, list_owners
@@ -127,7 +127,7 @@ class Converger(HostPart):
         if host.records.get(get_declaration_key(self.owner)) is None and not self.report.revision:
             return self.claimed_roles != self.report.claimed_roles
         if self.owner != FLEET_FILE and not self._may_be_concerned():
-            return False
+            return bool(self.memory.current.revision) and is_taken_over(host.records, self.owner)
         specs = [
             (service.spec, service.is_unloading, service.records.current.pin, service.release)
             for service in host.services.values()
@@ -173,6 +173,8 @@ class Converger(HostPart):
         """Follow the declaration once, and return the report. It has any error as its `problem`."""
         report = self._begin_report()
         try:
+            if is_taken_over(self._host.records, self.owner):
+                self.memory.clear()  # The fleet's converger then adopts the services.
             document = read_document(self._host.records, self.owner)
             if self.memory.current.is_ahead_of(document.content):
                 cause = f"is older than revision {self.memory.current.revision} of this host"

@@ -4,8 +4,8 @@ A *project* is a single application that Stead 0.5.0 has deployed. It has a dire
 hosts, with its record. Its *backup services* are its backup job and its archiver, which run beside
 the fleet's own backups until stead/plan/project_handover.py ends them.
 
-A project is *converted* once a declaration has had its application. A file in its directory says so
-from then on, also after the fleet has moved, renamed or removed the service.
+A project is *converted* once a declaration has had its application. A file in its directory names
+that owner from then on, also after the fleet has moved, renamed or removed the service.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ def note_conversion(host: HostPort, service: str) -> bool:
         return True
     with suppress(InputError):  # The converger reports an unreadable declaration.
         declarations = (item.content.declaration for item in iter_documents(host.records))
-        if any(_has_application(declaration, service) for declaration in declarations):
+        if owners := [item.owner for item in declarations if _has_application(item, service)]:
             with suppress(StorageError):  # The next call tries again.
-                write_atomic(path, b"", mode=0o600)
+                write_atomic(path, owners[0].encode(), mode=0o600)
             return True
     return False
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from steadlib.errors import SteadError
 from steadlib.messages import from_plain, to_plain
@@ -65,6 +65,9 @@ class MemoryFile:
         if (memory := replace(self.current, **changes)) != self.current:
             checksummed_file.write(self._path, to_plain(memory))
             self.current = memory
+
+    def clear(self) -> None:
+        self.save(**asdict(Memory()))
 
     def save_service(self, name: str, managed: Managed | None) -> None:
         if self.current.services.get(name) != managed:

@@ -45,10 +45,15 @@ from supervisor.fleet.convergers import Convergers
 from supervisor.fleet.core.change import StepAction
 from supervisor.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.fleet.core.declaration_validation import SUBJECT, validate
-from supervisor.fleet.core.document import FORMAT, Content, encode_document, revise
+from supervisor.fleet.core.document import FORMAT, Content, encode_document, is_taken_over, revise
 from supervisor.fleet.core.host_reports import read_report
 from supervisor.fleet.core.owner_lookup import list_owners
-from supervisor.fleet.core.owners import FLEET_FILE, PROJECTS_MAX, describe_revision
+from supervisor.fleet.core.owners import (
+    FLEET_FILE,
+    PROJECTS_MAX,
+    build_taken_over_error,
+    describe_revision,
+)
 from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.core.release_choice import GroupState, list_candidates
 from supervisor.fleet.fleet_view import FleetView, read_view
@@ -121,6 +126,8 @@ async def publish_checked(
     require_supported_members(host.records, host.ring.members.list_live_members())
     async with host.parts[Publisher].lock:  # It also orders the claims of different owners.
         view = read_view(host, request.declaration.owner)
+        if is_taken_over(host.records, view.owner):
+            raise build_taken_over_error(view.owner)
         if request.declaration.needs_third_format or paused is not None:
             require_newest_format(view, request.declaration)
         request = replace(request, by=one_line(request.by, FACT_NAME_MAX))

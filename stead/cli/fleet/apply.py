@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 from click.core import ParameterSource
+from msgspec.structs import replace
 
 from hart.toml import dumps
 from stead.apply.confirmation import has_terminal
@@ -24,7 +25,7 @@ from steadlib.files import write_atomic
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.cli.host.host_file import apply_host_file, export_host
 from supervisor.model.host_file.host_plan import parse_tables, refuse_empty
-lazy from stead.cli.fleet.from_project import refuse_dropped_passwords
+lazy from stead.cli.fleet.from_project import list_owners_beside, refuse_dropped_passwords
 
 
 @declare.command(
@@ -225,6 +226,7 @@ def apply(
     fleet = parse_fleet_file(document, file, selected.environment)
     if (fleet.directory / PROJECT_FILE).is_file():
         refuse_dropped_passwords(fleet)
+        options = replace(options, projects=list_owners_beside(fleet))
     if promoted is None:
         return apply_anywhere(fleet, options)
     source = Selector.parse(promoted)

@@ -22,7 +22,7 @@ from hart.toml import loads
 from stead.environments import PRODUCTION
 from stead.files.fleet_file import FleetFile
 from stead.files.project_file import Project, parse
-from stead.files.project_translation import WEB_ROLE, get_server_role
+from stead.files.project_translation import WEB_ROLE, get_server_role, name_owner
 from stead.files.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.missing_lines import refuse_missing_lines
@@ -156,6 +156,11 @@ def refuse_dropped_passwords(fleet: FleetFile) -> None:
         if PASSWORD_KEY not in get_rules(proxy_table, name)
     ]
     refuse_missing_lines(fleet.source, lines)
+
+
+def list_owners_beside(fleet: FleetFile) -> tuple[str, ...]:
+    """Return the environments of the project file beside a fleet file, which it may take over."""
+    return tuple(map(name_owner, _read_environments(fleet.directory / PROJECT_FILE)))
 
 
 def _read_environments(path: Path) -> Iterator[Project]:

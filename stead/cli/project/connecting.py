@@ -17,6 +17,7 @@ from stead.apply.ring import Ring
 from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
+from stead.files.project_file import Project
 from stead.files.project_translation import Circumstances, get_server_role, translate
 from stead.hosts.host import map_concurrently
 from stead.hosts.login import Login
@@ -24,7 +25,8 @@ from stead.plan.isolation_defaults import choose_protection
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.client import SshClient
 from stead.targets.ssh.connections import Connections
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import ConflictError, ErrorCode, NotFoundError, SteadError
+from supervisor.fleet.conversion_messages import ReadRecordedProject
 
 NEW_RING: Final = "stead"  # The name of a ring that a project creates.
 
@@ -48,7 +50,21 @@ def open_ring(
     with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
         connections.choose_contact(connections.entries, is_quiet=is_quiet)
         ring = Ring(SshClient(connections), connections.fleet.owner)
-        yield connections, ring, ring.fetch_state()
+        yield connections, ring, _fetch_converted_state(checkout.project, ring)
+
+
+def _fetch_converted_state(project: Project, ring: Ring) -> RingState:
+    """Return the ring's state, or refuse a project that only `stead up` can convert."""
+    advice = f"{project.format_command('up')}, which upgrades its hosts and converts it"
+    try:
+        state = ring.fetch_state()
+    except ConflictError as error:
+        if error.error_code != ErrorCode.IN_FLEET:  # The supervisor is too old.
+            error.next = advice
+        raise
+    if not state.fleet.revision and ring.send(ReadRecordedProject(service=project.service)):
+        raise ConflictError(project.service, "was deployed by Stead 0.5.0", next=advice)
+    return state
 
 
 @contextmanager

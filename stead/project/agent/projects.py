@@ -28,13 +28,14 @@ from stead.hosts.operations import GetHeldPackages, ListVersions, MarkSent, Prun
 from stead.hosts.replies import HeldPackages
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.replies import Inventory, Package
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import ConflictError, ErrorCode, NotFoundError, SteadError
 from steadlib.fields import Fields
 from steadlib.files import make_dirs, write_atomic
 from steadlib.version_check import build_too_old_error
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
 from supervisor.features.projects.data_marks import iter_marks
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.project_record import Record
 from supervisor.model.messages.host_file import GetGroupVersions, GetHostState
 from supervisor.model.messages.ring import ListRecords
@@ -51,13 +52,26 @@ def ensure_project_dir(service: str) -> Path:
     return path
 
 
-def read_raw_record(request: operations.ReadRecord) -> dict[str, object]:
+def read_record(request: operations.ReadRecord) -> dict[str, object]:
+    """Return a record to a client that would change the hosts itself, unless that has ended."""
+    marker = Path(PROJECTS_DIR, request.service, CONVERTED_FILE)
+    if marker.exists() and marker.read_text() != FLEET_FILE:
+        raise ConflictError(
+            request.service,
+            "was converted by a newer version of Stead",
+            next="upgrade Stead on this machine",
+            error_code=ErrorCode.VERSION_TOO_OLD,
+        )
+    return read_raw_record(request.service)
+
+
+def read_raw_record(service: str) -> dict[str, object]:
     """Return a project's record as plain data, or {} if this host has none."""
-    path = Path(PROJECTS_DIR, request.service, "record.json")
+    path = Path(PROJECTS_DIR, service, "record.json")
     if not path.exists():
         return {}
     record = dict(json.loads(path.read_bytes()))
-    return {**record, operations.IN_FLEET_KEY: True} if is_in_fleet(request.service) else record
+    return {**record, operations.IN_FLEET_KEY: True} if is_in_fleet(service) else record
 
 
 def is_in_fleet(service: str) -> bool:
@@ -71,7 +85,7 @@ def is_in_fleet(service: str) -> bool:
 
 
 def load_record(service: str) -> Record:
-    return Record.from_wire(read_raw_record(operations.ReadRecord(service)))
+    return Record.from_wire(read_raw_record(service))
 
 
 def save_record(request: operations.SaveRecord) -> None:
@@ -95,7 +109,7 @@ def save_record(request: operations.SaveRecord) -> None:
 
 def write_record(service: str, value: Mapping[str, object]) -> None:
     """Write a record. A client with Stead 0.5.0 drops a field that it does not know, so keep it."""
-    stored = read_raw_record(operations.ReadRecord(service))
+    stored = read_raw_record(service)
     kept = {key: stored[key] for key in ("has_disposable_data",) if key in stored}
     write_atomic(
         ensure_project_dir(service) / "record.json",
@@ -265,7 +279,7 @@ def forget_keys(request: operations.ForgetKeys) -> None:
 
 
 OPERATIONS = (
-    read_raw_record,
+    read_record,
     save_record,
     get_held_packages,
     get_inventory,

@@ -37,6 +37,7 @@ from supervisor.model.messages.supervisor import BeginShutdown
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.storage.project_paths import PROJECTS_DIR
 
 # This deletes what builds on a host have left in the login user's state directory. Other people
 # share that directory's parent, but Stead is gone from the host by then.
@@ -53,9 +54,10 @@ BUNDLED_SERVICES: Final = (WEB_SERVER, NETWORK_SERVICE)
 DELETE_SECRETS_SCRIPT: Final = f"""
 [ $# -gt 0 ] || set -- $(ls /hab/svc 2>/dev/null)
 for service; do
-    if cd "/hab/service-data/$service" 2>/dev/null; then
-        rm -f {KEY_FILE} {CREDENTIALS_FILE} {SSH_KEY_FILE} || exit
-    fi
+    for private in "/hab/service-data/$service" "{PROJECTS_DIR}/$service"; do
+        cd "$private" 2>/dev/null || continue
+        rm -rf {KEY_FILE} {CREDENTIALS_FILE} {SSH_KEY_FILE} database.password spool || exit
+    done
     cd "/hab/svc/$service" 2>/dev/null || continue
     rm -rf --one-file-system config config_install files hooks run || exit
     [ -d data/certificates ] || continue
@@ -67,7 +69,7 @@ DELETE_DATA_SCRIPT: Final = f"""
 for service; do
     private=/hab/service-data/$service
     [ ! -e "$private/{HOST_KEY_FILE}" ] || private=
-    for path in "/hab/svc/$service" "/hab/scratch/$service" $private; do
+    for path in "/hab/svc/$service" "/hab/scratch/$service" "{PROJECTS_DIR}/$service" $private; do
         rm -rf --one-file-system "$path" 2>/dev/null || echo "$path"
     done
 done

@@ -266,6 +266,9 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
+    former_projects: tuple[
+        str, ...
+    ] = ()  # The owners whose services the fleet file has taken over.
 
     @property
     def chooses_addresses(self) -> bool:
@@ -278,7 +281,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         has_versions = bool(self.secret_versions) or self.staged_authority is not None
         has_shares = any(data.share is not None for data in self.data.values())
         has_new_keys = self.has_changeable_keys or self.chooses_addresses
-        return has_versions or has_shares or has_new_keys or self.owner != FLEET_FILE
+        has_projects = self.owner != FLEET_FILE or bool(self.former_projects)
+        return has_versions or has_shares or has_new_keys or has_projects
 
     @property
     def has_changeable_keys(self) -> bool:

@@ -26,7 +26,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from steadlib.errors import FormatError, LimitError
+from steadlib.errors import FormatError, InputError, LimitError
 from steadlib.limits import KIB, MIB, RING_CONFIG_MAX
 from steadlib.messages import from_plain, to_plain
 from steadlib.wire import decode, encode
@@ -38,7 +38,7 @@ from supervisor.fleet.core.document_format_1 import (
     SpecChange,
     with_unknown_scopes,
 )
-from supervisor.fleet.core.owners import PROJECTS_MAX
+from supervisor.fleet.core.owners import FLEET_FILE, PROJECTS_MAX
 from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.core.status_types import Checkout, FleetRevision
 from supervisor.gossip.messages import Record
@@ -181,7 +181,19 @@ def unpack[T](data: bytes, value_type: type[T], limit: int = UNPACKED_MAX) -> T:
 def read_document(records: Records, owner: str) -> Document:
     """Return an owner's current document. Raise InputError if it is unreadable."""
     record = records.get(get_declaration_key(owner))
-    return build_empty_document(owner) if record is None else _parse_record(record, owner)
+    if record is None or is_taken_over(records, owner):
+        return build_empty_document(owner)
+    return _parse_record(record, owner)
+
+
+def is_taken_over(records: Records, owner: str) -> bool:
+    """Return whether the fleet file has the services of a project, whose document is then void."""
+    if owner == FLEET_FILE:
+        return False
+    try:
+        return owner in read_document(records, FLEET_FILE).content.declaration.former_projects
+    except InputError:  # The fleet's converger reports that. It must not stop the projects.
+        return False
 
 
 @lru_cache(maxsize=PROJECTS_MAX + 2)

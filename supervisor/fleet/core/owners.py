@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from steadlib.errors import FormatError
+from steadlib.errors import ConflictError, ErrorCode, FormatError
 
 FLEET_FILE: Final = ""
 PROJECT_OWNER: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}(\.[a-z0-9][a-z0-9_-]{0,39})?")
@@ -46,6 +46,16 @@ def describe_subject(owner: str, ring: str) -> str:
 
 def describe_revision(owner: str, revision: int) -> str:
     return f"revision {revision} of {describe_subject(owner, ring='')}"
+
+
+def build_taken_over_error(owner: str) -> ConflictError:
+    return ConflictError(
+        name_application(owner),
+        "belongs to a fleet now, so only its fleet file can change it",
+        next="edit fleet.toml, and run stead apply",
+        error_code=ErrorCode.IN_FLEET,
+        service=name_application(owner),
+    )
 
 
 def name_fact(fact: str, owner: str) -> str:

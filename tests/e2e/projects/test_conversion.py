@@ -2,21 +2,30 @@
 
 import json
 import threading
+import time
 from contextlib import contextmanager
 from itertools import count
 
 import pytest
 
 from stead.cli.project.engine import ENGINE_VARIABLE
-from tests.support.lab.databases import REDIS, UPLOADS_DIR, create_stateful_project, query
-from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
-from tests.support.lab.laptop import format_host_options
+from supervisor.base import clock
+from tests.support.lab.databases import (
+    REDIS,
+    UPLOADS_DIR,
+    create_stateful_project,
+    query,
+    write_test_data,
+)
+from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, kill_command, read_until
+from tests.support.lab.lab import BACKUP_KEY
+from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop
 from tests.support.release_builds import build_released
 from tests.support.released.releases import PREVIOUS
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1500)]
-HASH_BACKUPS = "find /var/backups/stead/greeter{,.log} -type f | sort | xargs cat | sha256sum"
+HASH_BACKUPS = "find /var/backups/stead/greeter /var/backups/stead/greeter.log -type f | sort | xargs cat | sha256sum"
 
 
 @pytest.fixture
@@ -67,7 +76,14 @@ def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab)
     query(lab, host, "SET ROLE app; CREATE TABLE orders (number int)")
     lab.run(host, REDIS, "SET note first")
     old.run("backup")
+    backup_id = old.json("backup", "--list")[-1]["id"]
+    query(lab, host, "INSERT INTO orders VALUES (0)")
+    moment = clock.format_timestamp(clock.wall() + 1)
+    time.sleep(2)
+    lab.run_checked(host, f"cat > {UPLOADS_DIR}/note", b"second")
+    lab.run(host, REDIS, "SET note second")
     ann.folder = old.folder
+    ann.run("status", code=Exit.CONFLICT)
     history, pids = list_history(old), read_pids(lab, host)
     keys = (ann.home / "data/stead/backup-keys/greeter").read_text()
 
@@ -76,8 +92,8 @@ def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab)
         writing_orders(lab, host) as outputs,
     ):
         ann.run("up", "--yes")
-    assert (set(responses), set(outputs)) == ({"first cheerful"}, {""})
-    assert query(lab, host, "SELECT count(*) FROM orders") == str(len(outputs))
+    assert (set(responses), set(outputs)) == ({"second cheerful"}, {""})
+    assert query(lab, host, "SELECT count(*) FROM orders") == str(len(outputs) + 1)
     converted = read_pids(lab, host)
     for server in ("greeter-postgresql", "greeter-redis"):
         assert converted[server] == pids[server]
@@ -92,7 +108,16 @@ def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab)
     assert old.run("set", "MOOD=old", code=None).returncode
     assert old.run("up", "--yes", code=None).returncode
     ann.run("rollback", "2")
-    assert lab.get(host, DOMAIN, secure=False) == "first calm"
+    assert lab.get(host, DOMAIN, secure=False) == "second calm"
+
+    earlier_backups = lab.run(host, HASH_BACKUPS).stdout
+    ann.run("restore", f"--at={moment}", "--yes")
+    assert query(lab, host, "TABLE orders") == "0"
+    ann.run("restore", backup_id, "--yes")
+    assert lab.get(host, DOMAIN, secure=False) == "first cheerful"
+    assert query(lab, host, "SELECT count(*) FROM orders") == "0"
+    assert lab.run(host, REDIS, "GET note").stdout == "first\n"
+    assert lab.run(host, HASH_BACKUPS).stdout == earlier_backups
 
 
 def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
@@ -126,3 +151,60 @@ def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
     assert lab.run(hosts[0], script, "TABLE orders").stdout == "tea\n"
     ann.run("status")
     ann.run("status", "--env=staging")
+
+
+def test_a_killed_conversion_resumes_and_the_project_then_grows_into_a_fleet(ann, old, lab):
+    (host,) = lab.boot(1)
+    create_stateful_project(old, "postgresql")
+    old.commit("habitat/plan.toml", "data = [", "overlap = true\ndata = [")
+    old.run("up", f"--host={host}")
+    old.commit()
+    old.run("set", "API_TOKEN", stdin="hunter2\n")
+    write_test_data(lab, host, "first")
+    ann.folder = old.folder
+    server_pid = read_pids(lab, host)["greeter-postgresql"]
+
+    with lab.send_requests(host, DOMAIN, secure=False) as responses:
+        for text in ("converting greeter", "published revision", "stop the earlier backups"):
+            read_until(process := ann.start("up", "--yes"), text)
+            kill_command(process)
+            assert "greeter-backup" in read_pids(lab, host)
+        ann.run("up")
+        assert "greeter-backup" not in read_pids(lab, host)
+        ann.run("status")
+
+        ann.run("fleet", "init")
+        ann.commit()
+        ann.run("apply", "--yes", code=Exit.USAGE)  # The fleet needs its own backup key.
+        ann.env |= BACKUP_KEY
+        application_pid = read_pids(lab, host)["greeter"]
+        ann.run("apply", "--yes")
+    assert set(responses) == {"first fine"}
+    pids = read_pids(lab, host)
+    assert (pids["greeter"], pids["greeter-postgresql"]) == (application_pid, server_pid)
+    ann.run("status")
+    ann.run("apply", "--dry-run")
+    ann.run("up", code=Exit.CONFLICT)
+    assert ann.run("run", "--env=fleet.toml", "printenv", "API_TOKEN").stdout == "hunter2\n"
+
+
+def test_a_stopped_project_converts_and_its_earlier_backup_restores_on_a_new_host(ann, old, lab):
+    host, spare = lab.boot(2)
+    create_stateful_project(old, "postgresql")
+    old.run("up", f"--host={host}")
+    old.commit()
+    old.run("set", "MOOD=calm")
+    write_test_data(lab, host, "first")
+    old.run("backup", f"--copy-to={ann.home / 'copy'}")
+    write_test_data(lab, host, "second")
+    old.run("down", "--yes")
+    ann.folder = old.folder
+
+    ann.run("up", "--yes")
+    assert lab.get(host, DOMAIN, secure=False) == "second calm"
+    assert query(lab, host, "TABLE notes").split() == ["first", "second"]
+
+    lab.power_off(host)
+    ann.run("restore", f"--host={spare}", f"--from={ann.home / 'copy'}", "--yes")
+    assert lab.get(spare, DOMAIN, secure=False) == "first calm"
+    assert query(lab, spare, "TABLE notes") == "first"

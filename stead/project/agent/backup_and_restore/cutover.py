@@ -137,7 +137,7 @@ def begin_cutover(request: operations.BeginCutover) -> None:
             group: group_state.take_checkpoint(group)
             for group in list_project_groups(request.service)
         },
-        record=projects.read_raw_record(operations.ReadRecord(request.service)),
+        record=projects.read_raw_record(request.service),
         emptied_services=[
             mark.service for mark in iter_marks(ROOT.path, request.service) if mark.is_emptied
         ],
