@@ -10,6 +10,7 @@ from stead.apply.outdated_checkout import Clone
 from stead.apply.packages.releases import BuildOptions
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.restore_plan import RestorePlan
+from supervisor.fleet.core.project_history import Command
 
 
 class ApplyOptions(Struct, frozen=True, kw_only=True):
@@ -31,5 +32,7 @@ class ApplyOptions(Struct, frozen=True, kw_only=True):
     expels_hosts: bool = True  # False if the caller takes the former hosts out of the ring.
     holds_fleet_mutex: bool = False  # Whether the caller holds the fleet's mutex.
     projects: tuple[str, ...] = ()  # The owners in the stead.toml beside a fleet file.
+    command: Command = Command.UP  # What a project's history shows for the revision.
+    author: str = ""  # Who publishes a revision that has no checkout, if not the login's user.
     # It gets each plan after the confirmation, and may still wait or refuse.
     before_steps: Callable[[FleetPlan], None] = lambda _: None

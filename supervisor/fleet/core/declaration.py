@@ -269,6 +269,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     former_projects: tuple[
         str, ...
     ] = ()  # The owners whose services the fleet file has taken over.
+    # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
+    unstopped_hosts: tuple[str, ...] = ()
 
     @property
     def chooses_addresses(self) -> bool:

@@ -113,5 +113,7 @@ def test_a_lost_host_is_locked_out_of_the_ring_and_the_database(ann: Laptop, lab
     lab.power_on(second)
     lab.run(second, "stead sup status --wait 90")
     assert "web2" not in lab.run(first, "stead ring members | grep alive").stdout
+    assert second in ann.stead("status", code=Exit.PROBLEM_FOUND)
     ann.stead("up", "--yes")
     assert lab.run(second, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
+    assert ann.json("status")["problems"] == []
