@@ -256,7 +256,7 @@ def _plan_publication(
             *plan_inherited_stops(new, state, groups.inherited_removals),
             *plan_services(new, state, successors, is_taken_over=is_taken_over),
             *plan_data(fleet, new, state),
-            *plan_upgrades(fleet, new, state),
+            *plan_upgrades(fleet, new, state, retry=inputs.retry),
         ),
         declaration=replace(new, electors=electors.electors),
         expected_revision=state.fleet.revision,

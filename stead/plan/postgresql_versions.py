@@ -37,6 +37,7 @@ from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.group_comparison import Standing
 from supervisor.fleet.core.owners import FLEET_FILE
 
 UPGRADE_ACTION: Final = "upgrade"
@@ -158,7 +159,9 @@ def find_former_version(fleet: FleetFile, state: RingState, name: str) -> int:
     return running if _may_downgrade(fleet, min(running, target)) else 0
 
 
-def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Iterator[PlanLine]:
+def plan_upgrades(
+    fleet: FleetFile, new: Declaration, state: RingState, *, retry: bool = False
+) -> Iterator[PlanLine]:
     """Yield the upgrades, or raise ConflictError if a server cannot get its version."""
     for name, service in sorted(fleet.services.items()):
         variant, running = _read_variant(fleet, name), find_running_version(fleet, state, name)
@@ -176,7 +179,8 @@ def plan_upgrades(fleet: FleetFile, new: Declaration, state: RingState) -> Itera
                 f"asks for PostgreSQL {variant.version}, which cannot open the data of {running}"
             )
             raise ConflictError(subject, cause, next=advice)
-        if new.data.get(name) == state.fleet.declaration.data.get(name):
+        is_repeated = retry and facts.standing is Standing.UNDONE
+        if new.data.get(name) == state.fleet.declaration.data.get(name) and not is_repeated:
             continue  # The ring already has this upgrade.
         if not facts.members or set(facts.members) != set(facts.serving):
             cause = f"cannot be upgraded to PostgreSQL {variant.version} unless all members serve"

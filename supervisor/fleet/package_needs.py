@@ -67,6 +67,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
             for kind, server in BACKING_SERVICES.items()
             if kind in binds and server.password_key and "password" in _get_table(release, kind)
         },
+        connections=_list_connections(release),
         allowed_hosts=tuple(name for name in ALLOWED_HOSTS_VARIABLES if name in variables),
         own_secrets=_list_own_secrets(release),
         local_files=tuple(select_used_paths(data_paths, binds)),
@@ -140,6 +141,11 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
 def _has_connections(release: ReleaseSettings) -> bool:
     """Return whether the plan passes logins on through [connections], not its own templates."""
     return "connections" in loads(release.metadata.service or "", thing="service.toml")
+
+
+def _list_connections(release: ReleaseSettings) -> tuple[str, ...]:
+    settings = Fields(loads(release.metadata.service or "", thing="service.toml"), "service.toml")
+    return tuple(sorted(settings.subtable("connections").texts("shared", [])))
 
 
 def _ignores_password(release: ReleaseSettings, kind: str) -> bool:

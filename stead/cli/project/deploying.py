@@ -28,6 +28,7 @@ from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
+from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -105,7 +106,10 @@ def deploy(
             options, binds = _pin_running_releases(checkout, options, state)
         else:
             _provide_plan(target, state, options)
-            binds = tuple(preview_package(checkout.path).binds)
+            package = preview_package(checkout.path)
+            binds = tuple(package.binds)
+            if not force:
+                refuse_overridden_variables(project, state, package.connections or ())
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:

@@ -39,6 +39,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         logins: By the name of the bind, which is also that of the server's package.
+        connections: The variables that its [connections] supply.
         allowed_hosts: The variables in which the application expects its domains.
         own_secrets: The keys, such as Django's SECRET_KEY, for which any random value works.
         local_files: The paths in which it stores data on its host.
@@ -60,6 +61,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     release: str
     logins: dict[str, NeededLogin] = {}
+    connections: tuple[str, ...] = ()
     allowed_hosts: tuple[str, ...] = ()
     own_secrets: tuple[str, ...] = ()
     local_files: tuple[str, ...] = ()

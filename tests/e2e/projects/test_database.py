@@ -132,6 +132,7 @@ def fail_to_upgrade(ann: Laptop) -> None:
     ann.stead("up", "--yes", code=ServiceError.exit_code)
     assert query(ann, f"{VERSION}; {COUNT}") == ["17", "4"]
     ann.commit("habitat/default.toml", "bad mood", "fine")
+    ann.stead("up", code=ConflictError.exit_code)  # The second attempt needs confirmation too.
 
 
 def upgrade_during_writes(ann: Laptop) -> None:

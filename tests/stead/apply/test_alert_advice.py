@@ -73,7 +73,8 @@ def test_the_alerts_of_a_project_name_it_and_one_of_its_commands(tmp_path):
 
         alert = await_alert("crash loop")
         assert alert["project"] == "web-staging"
-        assert alert["command"].startswith("stead ") and "--env staging" in alert["command"]
+        assert alert["command"].startswith("stead ")
+        assert "--env staging" in alert["command"]
 
         second.power_off()
         assert await_alert("host lost")["command"] == "stead host remove --env staging h2"
