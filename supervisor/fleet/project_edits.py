@@ -72,15 +72,15 @@ async def get_history(
             target = choose_target(view, history, None)
     return ProjectHistory(
         revision=view.document.revision,
-        entries=[omit_config_hash(entry) for entry in project_history.select_shown(history)],
+        entries=[omit_values(entry) for entry in project_history.select_shown(history)],
         is_changing=project_states.is_changing(view),
-        revertible_to=target and omit_config_hash(target),
+        revertible_to=target and omit_values(target),
     )
 
 
-def omit_config_hash(entry: Entry) -> Entry:
-    """Omit the hash of the variables, against which the role `view` could test guesses."""
-    return replace(entry, config=entry.config._replace(hash=""))
+def omit_values(entry: Entry) -> Entry:
+    """Omit the variables, and their hash, against which the role `view` could test guesses."""
+    return replace(entry, config=entry.config._replace(hash=""), former_values=None)
 
 
 @handler()
@@ -111,12 +111,10 @@ async def roll_back(host: Host, request: RollBackProject, say: ProgressCallback)
         raise NotFoundError(edit.spec.name, "is not running", next=format_command(view.owner, "up"))
     refuse_emptied_data(host, edit.declaration)
     target = choose_target(view, history, request.number)
-    if (earlier := project_states.find_config(view, edit.group, target.config)) is None:
+    if (earlier := project_states.read_variables(view, edit.group, history, target)) is None:
         raise build_refusal(view.owner, target, "has variables that are no longer stored")
     scope = edit.declaration.config_scopes.get(str(edit.group), ConfigScope())
-    config = project_variables.build_rollback_config(
-        edit.config, read_table(earlier.text), scope, edit.spec
-    )
+    config = project_variables.build_rollback_config(edit.config, earlier, scope, edit.spec)
     if missing := edit.list_missing_secrets(config):
         cause = f"needs a value of {summarize_names(missing)} that is no longer stored"
         raise build_refusal(view.owner, target, cause)

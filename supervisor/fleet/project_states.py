@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ from supervisor.fleet.core.document import Content
 from supervisor.fleet.core.group_comparison import read_table
 from supervisor.fleet.core.owners import name_application
 from supervisor.fleet.core.project_history import Aspect, Command, Entry, list_states
+from supervisor.fleet.core.project_reverts import FormerValues, record_former_values, undo
 from supervisor.fleet.core.project_variables import list_changed_keys
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView
@@ -44,6 +46,23 @@ def find_config(view: FleetView, group: ServiceGroup, version: ConfigId) -> Conf
         return NO_CONFIG
     document = view.host.group_configs.find(group, version)
     return None if document is None or document.read_error else document
+
+
+def read_variables(
+    view: FleetView, group: ServiceGroup, history: Sequence[Entry], target: Entry
+) -> dict[str, Any] | None:
+    """Return the configuration of a state, or None if it is neither stored nor can be rebuilt."""
+    later = [state for state in list_states(history) if state.number >= target.number]
+    changes: list[FormerValues] = []
+    for number, state in enumerate(later, target.number):
+        if state is not later[0]:
+            # A missing number belongs to a change that has failed only after the next had begun.
+            if state.former_values is None or state.number != number:
+                return None
+            changes.append(state.former_values)
+        if (config := find_config(view, group, state.config)) is not None:
+            return undo(read_table(config.text), changes)
+    return None
 
 
 def read_history(view: FleetView) -> tuple[Entry, ...]:
@@ -152,12 +171,13 @@ def _append(
 ) -> tuple[Entry, ...]:
     states = list_states(history)
     if not states or states[-1].config == entry.config:
-        return project_history.append(history, entry, [])
+        return project_history.append(history, replace(entry, former_values=FormerValues()), [])
     old, new = (find_config(view, group, item.config) for item in (states[-1], entry))
     if old is None or new is None:
-        return project_history.append(history, entry, None)
-    changed_keys = list_changed_keys(read_table(old.text), read_table(new.text))
-    return project_history.append(history, entry, changed_keys)
+        return project_history.append(history, replace(entry, former_values=None), None)
+    before, after = read_table(old.text), read_table(new.text)
+    entry = replace(entry, former_values=record_former_values(before, after))
+    return project_history.append(history, entry, list_changed_keys(before, after))
 
 
 def _read_generation(view: FleetView) -> Generation:

@@ -5,7 +5,7 @@ the project adds an entry if it changes anything that the history shows. The ent
 that has failed is no state, and the next state gets its number.
 
 An entry refers to a version of the application's configuration, which in turn refers to the
-versions of its secrets. The history thus has no values.
+versions of its secrets. project_reverts.py covers the versions that the ring no longer stores.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.fleet.core.owners import format_command, name_application
+from supervisor.fleet.core.project_reverts import FormerValues
 from supervisor.fleet.core.status_types import Checkout
 from supervisor.model.groups.config import NO_REVISION, ConfigId
 
@@ -67,6 +68,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
         generation: The latest generation of the project's data, which a restore or a move raises.
         aspects: How it differs from the preceding state.
         variables: The names of the first changed variables, and then the number of the others.
+        former_values: What undoes its change of the configuration, or None if that is not known.
     """
 
     number: int = 0
@@ -83,6 +85,7 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     generation: int = 0
     aspects: tuple[Aspect, ...] = ()
     variables: tuple[str, ...] = ()
+    former_values: FormerValues | None = None
     has_failed: bool = False
 
     @property
@@ -147,7 +150,12 @@ def _trim(history: Sequence[Entry]) -> tuple[Entry, ...]:
     *earlier, last = history
     states = list_states(earlier)[-STATES_KEPT:]
     failures = [entry for entry in earlier if entry.has_failed][-STATES_KEPT:]
-    return (*(entry for entry in earlier if entry in states or entry in failures), last)
+    kept = (
+        replace(entry, former_values=None) if entry.has_failed else entry
+        for entry in earlier
+        if entry in states or entry in failures
+    )
+    return (*kept, last)
 
 
 def select_shown(history: Sequence[Entry]) -> list[Entry]:

@@ -17,10 +17,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from hart.config.layers import merge
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import ConfigScope, Declaration
 from supervisor.fleet.core.declared_keys import KeyPath
+from supervisor.fleet.core.project_reverts import unflatten
 from supervisor.model.groups.config_diff import values_equal
 from supervisor.model.groups.config_form import flatten_leaves
 from supervisor.model.groups.web_table import WEB_KEY
@@ -108,8 +108,4 @@ def build_rollback_config(
 
     values = {path: value for path, value in _read_values(target).items() if not is_kept(path)}
     values |= {path: value for path, value in _read_values(current).items() if is_kept(path)}
-    return merge(*(_nest(path, value) for path, value in values.items()))
-
-
-def _nest(path: KeyPath, value: object) -> dict[str, object]:
-    return {path[0]: _nest(path[1:], value) if path[1:] else value}
+    return unflatten(values)

@@ -16,6 +16,7 @@ from hart.config.secret_reference import references
 from supervisor.api.commands.configuration.config_change import read_table_or_empty
 from supervisor.api.host import Host
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.document import read_document
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.fleet.secrets import obsolete_values
 from supervisor.gossip.keys.identity import member_id
@@ -53,7 +54,10 @@ def list_obsolete(host: Host, group: str, declaration: Declaration) -> list[str]
     secrets = inspect_secrets(host, ServiceGroup.parse(group))
     configs = host.group_configs.list_stored(ServiceGroup.parse(group))
     oldest_at = min((document.applied_at for document in configs), default=0.0)
-    of_variables = obsolete_values.list_obsolete_variables(declaration, group, secrets, oldest_at)
+    history = read_document(host.records, declaration.owner).content.entries
+    of_variables = obsolete_values.list_obsolete_variables(
+        declaration, group, secrets, oldest_at, history
+    )
     return sorted({*obsolete_values.list_obsolete(declaration, group, secrets), *of_variables})
 
 

@@ -12,6 +12,8 @@ from steadlib.cli import questions
 from steadlib.limits import RING_CONFIG_KEPT
 from supervisor.fleet import project_states
 from supervisor.fleet.core.data_reports import Generation
+from supervisor.fleet.core.project_history import STATES_KEPT
+from supervisor.fleet.project_messages import GetProjectHistory
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.locked_ring import list_documents, lock, people
 from tests.support.sim.fleet.owners import is_healthy, owned_by, read_state
@@ -158,9 +160,25 @@ def test_old_values_are_deleted_and_their_states_are_refused(shop):
         shop.run("set", "TOKEN", stdin=f"value-{number}")
     shop.fleet.wait(30)
 
-    assert len(shop.list_secrets()) == RING_CONFIG_KEPT
-    refuse(shop, "rollback", "2")
+    assert len(shop.list_secrets()) == RING_CONFIG_KEPT + 1  # GONE has only one earlier value.
+    refuse(shop, "rollback", "4")
     shop.run("rollback", "8")
+
+
+def test_every_listed_state_can_be_returned_to(shop):
+    shop.up()
+    shop.run("set", "word=oldest", "password", stdin="first-value")
+    shop.run("set", "EXTRA=1", "password", stdin="second-value")
+    for number in range(STATES_KEPT - 2):
+        shop.run("set", f"word=value-{number}")
+    shop.fleet.wait(30)
+    reply = shop.host.send_command(GetProjectHistory.command_name(), owner="shop")
+    assert "value-" not in json.dumps(reply)
+
+    shop.run("rollback", str(shop.list_history()[-1][0]))
+
+    assert (shop.read_running("word"), shop.read_running("password")) == ("oldest", "first-value")
+    assert "env" not in shop.read_config()
 
 
 def test_a_state_whose_secret_was_deleted_is_refused(shop):
