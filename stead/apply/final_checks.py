@@ -33,8 +33,14 @@ PROBLEMS_MAX: Final = 3
 
 
 def check_requirements(ring: Ring, fleet: FleetFile, revision: int, wait_s: float) -> FleetStatus:
+    """Wait for the file's certificates, and then do what `require_verdict` does."""
+    return require_verdict(ring, revision, wait_s, _await_certificates(ring, fleet))
+
+
+def require_verdict(
+    ring: Ring, revision: int, wait_s: float, certificate_error: UnavailableError | None = None
+) -> FleetStatus:
     """Return the hosts' status. Raise ServiceError for a failure, or else UnavailableError."""
-    certificate_error = _await_certificates(ring, fleet)
     status = ring.send(CheckFleetStatus(wait_s=0.0 if certificate_error else wait_s))
     # A host with Stead 0.5.0 gives no verdict and does not wait, so its failures may be temporary.
     # If it has none, the remaining steps run before `check_visits` reports the missing verdict.

@@ -14,6 +14,7 @@ from steadlib.limits import FLEET_WAIT_S
 from supervisor.base import clock
 from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.project_messages import GetProjectHistory, RollBackProject
+lazy from stead.apply.final_checks import require_verdict
 lazy from stead.apply.revision_wait import await_revision
 lazy from stead.cli.project import connecting
 
@@ -81,6 +82,7 @@ def run_rollback(environment: str, number: int | None, *, as_json: bool) -> None
         result = opened.ring.send(request)
         since = opened.state.facts.now
         await_revision(opened.ring, result.revision, FLEET_WAIT_S, since=since, is_rollback=True)
+        require_verdict(opened.ring, result.revision, FLEET_WAIT_S)
     text = f"{checkout.project.service} is running {format_short_release(result.release)}"
     if result.commit:
         text += f" (commit {result.commit})"

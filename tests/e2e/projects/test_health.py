@@ -14,6 +14,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import await_first_problem, break_server, generate_load
@@ -69,7 +70,8 @@ def test_status_reports_cause_of_outage(ann, lab):
     assert "HTTP 400" in await_first_problem(ann)
     ann.stead("up", code=Exit.SERVICE_FAILED)
     current = ann.json("releases")[0]["number"]
-    assert "HTTP 400" in ann.run("rollback", str(current)).stderr
+    code = Exit.SERVICE_FAILED if uses_fleet_engine() else 0
+    assert "HTTP 400" in ann.run("rollback", str(current), code=code).stderr
     lab.run(first, "rm /opt/refuse")
     ann.stead("status")
 
