@@ -28,6 +28,7 @@ from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
+from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
@@ -109,7 +110,10 @@ def deploy(
             options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
-            binds = tuple(preview_package(checkout.path).binds)
+            package = preview_package(checkout.path)
+            binds = tuple(package.binds)
+            if not force:
+                refuse_overridden_variables(project, state, package.connections or ())
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:
