@@ -48,6 +48,7 @@ CHECKPOINT_TAG: Final = "checkpoint="
 INCOMPLETE_TAG: Final = "incomplete"
 NEEDS_LOG_TAG: Final = "needs-log"
 SCHEDULED_TAG: Final = "scheduled"
+INTERIM_TAG: Final = "interim"
 SELINUX_LABEL: Final = "security.selinux"
 COPIES_DIR: Final = "copies"  # The directory in a backup that has its settings and dumps.
 # The prefix with which restic echoes all ssh output, including login banners.
@@ -316,6 +317,7 @@ def read_snapshot(row: Mapping[str, Any]) -> Snapshot:
         stored_id=row["short_id"] if original_id else "",
         needs_log=NEEDS_LOG_TAG in tags,
         is_scheduled=SCHEDULED_TAG in tags,
+        is_interim=INTERIM_TAG in tags,
         at=datetime.fromisoformat(row["time"]).timestamp(),
         sequence=read_number(tags, SEQUENCE_TAG),
         started_at=read_number(tags, STARTED_TAG),

@@ -48,8 +48,17 @@ def choose_expired(
 
     Backups dated in the future are kept and occupy no daily, weekly or monthly slot. This preserves
     the history if the current time is what is wrong. Backups of an older generation never displace
-    those of a newer one, even if they were made later.
+    those of a newer one, even if they were made later. Nor do interim backups displace the others.
     """
+    regular = [snapshot for snapshot in snapshots if not snapshot.is_interim]
+    kept = set(regular).difference(_choose_displaced(regular, now_s, last_passed_id))
+    displaced = _choose_displaced(snapshots, now_s, last_passed_id)
+    return [snapshot for snapshot in displaced if snapshot not in kept]
+
+
+def _choose_displaced(
+    snapshots: Sequence[Snapshot], now_s: float, last_passed_id: str
+) -> list[Snapshot]:
     newest_first = sorted(sort_snapshots(snapshots, now_s), key=attrgetter("generation"))[::-1]
     plausible = [snapshot for snapshot in newest_first if not is_in_future(snapshot.at, now_s)]
     complete = [snapshot for snapshot in newest_first if snapshot.is_complete]

@@ -30,6 +30,9 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     PostgreSQL, which must be restored from the log archive.
 
     In a fleet, `owner` names one host's copy of the data, and `checkpoint` dates that copy.
+
+    An *interim* backup of a project is made between its regular ones, after a change of its
+    settings or before a restore. It limits a loss, but may already have what the user wants undone.
     """
 
     id: str
@@ -41,6 +44,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
     is_complete: bool = True
     needs_log: bool = False
     is_scheduled: bool = False
+    is_interim: bool = False
     stored_id: str = ""
     owner: str = ""
     checkpoint: int = 0
@@ -81,6 +85,8 @@ class ListedBackup(Struct, kw_only=True):
     test_passed: bool | None = None  # None if the backup has had no restore test on this host.
     needs_log: bool = False
     stored_id: str | UnsetType = UNSET
+    is_scheduled: bool | UnsetType = UNSET
+    is_interim: bool | UnsetType = UNSET
 
 
 def describe_backup(snapshot: Snapshot, tests: Mapping[str, bool]) -> ListedBackup:
@@ -106,6 +112,12 @@ def sort_snapshots(snapshots: Iterable[Snapshot], now_s: float) -> list[Snapshot
         snapshots,
         key=lambda snapshot: (snapshot.sequence, not is_in_future(snapshot.at, now_s), snapshot.at),
     )
+
+
+def omit_interim(snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Leave out the interim backups of each generation that has a regular one."""
+    generations = {snapshot.generation for snapshot in snapshots if not snapshot.is_interim}
+    return [item for item in snapshots if not item.is_interim or item.generation not in generations]
 
 
 def has_competing_writers(snapshots: Sequence[Snapshot]) -> bool:

@@ -164,7 +164,11 @@ def search_other_stores(
     reader = choose_host(state, service) if own_hosts else choose_reader(state)
     finder = StoreFinder(ring, state, reader, reads_old_hosts=True)
     search = finder.find(list_names(state, service), own_hosts)
-    if search.unreachable:
+    copies = get_status(state, service).copies.values()
+    if search.unreachable and any(copy.saved for copy in copies):
+        hosts = ", ".join(state.name_members(search.unreachable))
+        say(f"{hosts} cannot be reached, so the backups of {service} are those on the other hosts")
+    elif search.unreachable:
         cause = f"may be on {', '.join(state.name_members(search.unreachable))}"
         error = UnavailableError(
             f"further backups of {service}",
@@ -371,7 +375,7 @@ def show_backups(ring: Ring, state: RingState, services: Sequence[str], *, as_js
             errors += history.errors
     if not catalogs:
         raise joined(errors)
-    show_catalogs(catalogs, as_json=as_json, is_by_time=is_of_project(state.backup_name))
+    show_catalogs(catalogs, as_json=as_json)
     if errors:
         raise joined(errors)
 
@@ -392,17 +396,17 @@ def read_copied_catalogs(
     return {name: merge_catalogs(items) for name, items in catalogs.items()}
 
 
-def show_catalogs(
-    catalogs: Mapping[str, Catalog], *, as_json: bool, is_by_time: bool = False
-) -> None:
+def show_catalogs(catalogs: Mapping[str, Catalog], *, as_json: bool) -> None:
     backups = [(name, row) for name, catalog in catalogs.items() for row in catalog.backups]
-    if is_by_time:
-        backups.sort(key=lambda backup: backup[1].at)
     rows = [
         {"service": name, **to_plain(row), "at": clock.format_timestamp(row.at)}
         for name, row in backups
     ]
     show_rows(rows, COLUMNS, as_json=as_json, empty_message="no backups yet; next: stead backup")
+    show_log_ranges(catalogs)
+
+
+def show_log_ranges(catalogs: Mapping[str, Catalog]) -> None:
     for name, catalog in catalogs.items():
         for since, until in catalog.log_ranges:
             # The start is rounded up, so that it can be restored.

@@ -66,6 +66,8 @@ class LocalCopy(Struct, frozen=True, kw_only=True):
                 complete=item.complete is not False,
                 test_passed=item.test_passed,
                 needs_log=item.needs_log,
+                is_scheduled=item.is_scheduled is True,
+                is_interim=item.is_interim is True,
             )
             for item in read_catalog(self.path)
         ]

@@ -75,6 +75,12 @@ class RestoringHost:
             self._send(transfer, moved)
         return transfer
 
+    def receive_directory(self, directory: Path) -> str:
+        """Upload a directory that has the layout of a transfer, and return the transfer's name."""
+        transfer = self._begin_transfer()
+        self._send(transfer, read_pieces(directory, list_files(directory, [""])))
+        return transfer
+
     def receive_extract(self, store: Store, wish: Stage) -> BackupSource:
         """Have a store's host extract the data for a wish, and return that as a source."""
         transfer, key, source = self._begin_transfer(), generate_key(), store.source

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from stead.apply.project_backup_key import keep_key
 from stead.apply.ring import Ring
 from stead.cli.fleet import backup
 from stead.cli.project import connecting
+from stead.cli.project.backup_sets import list_sets
 from stead.files.backup_and_data_settings import format_location, name_backups, name_directory
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
@@ -17,8 +20,13 @@ from stead.plan.fleet_plan import FleetPlan
 from stead.plan.postgresql_versions import UPGRADE_ACTION
 from stead.plan.ring_state import RingState
 from stead.project_location import PROJECT_FILE
-from steadlib.cli.console import say, show_outcome
-from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UsageError
+from steadlib.cli.console import say, show_outcome, show_rows
+from steadlib.errors import NotFoundError, ServiceError, SteadError, UsageError, joined
+from supervisor.base import clock
+from supervisor.model.backups.tasks import Catalog
+
+COLUMNS: Final = ("id", "at", "host", "generation", "complete", "test_passed")
+KEYS: Final = (*COLUMNS, "needs_log")
 
 
 def name_project_backups(project: Project) -> str:
@@ -41,14 +49,44 @@ def build_no_backups_error(project: Project) -> NotFoundError:
 
 def list_copy(project: Project, directory: Path, *, as_json: bool) -> None:
     catalogs = backup.read_copied_catalogs(directory, name_project_backups(project), ())
-    backup.show_catalogs(catalogs, as_json=as_json, is_by_time=True)
+    show_backups(project, catalogs, as_json=as_json)
 
 
 def list_backups(checkout: ProjectDirectory, *, as_json: bool) -> None:
     with connecting.open_project(checkout) as opened:
         services = list_backed_up(checkout.project, opened.state)
         keep_key(opened.ring, opened.state)
-        backup.show_backups(opened.ring, opened.state, services, as_json=as_json)
+        catalogs, errors = fetch_catalogs(opened.ring, opened.state, services)
+    if catalogs:
+        show_backups(checkout.project, catalogs, as_json=as_json)
+    if errors:
+        raise joined(errors)
+
+
+def fetch_catalogs(
+    ring: Ring, state: RingState, services: Sequence[str]
+) -> tuple[dict[str, Catalog], list[SteadError]]:
+    """Return the backups that can be read, and why others may be missing."""
+    catalogs, errors = {}, []
+    for name in services:
+        try:
+            history = backup.fetch_history(ring, state, name)
+        except SteadError as error:  # The other services' backups are still worth listing.
+            errors.append(error)
+        else:
+            catalogs[name] = history.catalog
+            errors += history.errors
+    return catalogs, errors
+
+
+def show_backups(project: Project, catalogs: Mapping[str, Catalog], *, as_json: bool) -> None:
+    rows = [
+        {key: getattr(row, key) for key in KEYS} | {"at": clock.format_timestamp(row.at)}
+        for row in list_sets(project.service, catalogs)
+    ]
+    empty_message = f"no backups yet; next: {project.format_command('backup')}"
+    show_rows(rows, COLUMNS, as_json=as_json, empty_message=empty_message)
+    backup.show_log_ranges(catalogs)
 
 
 def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_json: bool) -> None:
@@ -57,7 +95,6 @@ def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_
         ring, state = opened.ring, opened.state
         services = list_backed_up(project, state)
         keep_key(ring, state)
-        _require_running(project, state)
         try:
             statuses = backup.make_backups(ring, state, services, copy_to, test=test)
         except SteadError as error:
@@ -67,7 +104,9 @@ def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_
             advice = error.next or f"fix the problem, then run: {project.format_command('backup')}"
             raise ServiceError("the backup", f"has failed: {error}", next=advice) from None
     location = format_location(state.fleet.declaration.backups.place)
-    text = f"saved to {location}; restore test passed" if test else f"saved to {location}"
+    text = f"saved to {location}"
+    if all(status.tested >= status.saved for status in statuses):
+        text += "; restore test passed"
     if copy_to is not None:
         text += f"; copied to {copy_to / name_directory(state.backup_name)}"
     result = {
@@ -84,13 +123,3 @@ def back_up_before_upgrade(ring: Ring, plan: FleetPlan) -> None:
     if services and any(line.action == UPGRADE_ACTION for line in plan.list_lines()):
         say("creating a backup")
         backup.make_backups(ring, plan.state, services, None, test=False)
-
-
-def _require_running(project: Project, state: RingState) -> None:
-    if not state.fleet.declaration.services[project.service].parse().should_run:
-        raise ConflictError(
-            project.service,
-            "is stopped, and only a running project can be backed up",
-            next=f"{project.format_command('up')}; to keep visitors out meanwhile: "
-            f"{project.format_command('maintenance on')}",
-        )

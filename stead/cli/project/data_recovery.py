@@ -1,7 +1,7 @@
 """Prepare a restore of a project onto hosts that have never had its data.
 
-A service that has backups restores the newest one by itself before its first start, so this only
-makes sure that its host can read them. A local copy becomes that host's own repository.
+A service that has backups restores them by itself before its first start. This gives its host the
+backups, and tells it which data to take. A local copy becomes a part of that host's repository.
 
 A service is *lost* if the ring does not know the project, or if the file no longer lists the hosts
 of its data.
@@ -9,38 +9,53 @@ of its data.
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from stead.apply.backup_preparation import BackupPreparation, name_key_secret
 from stead.apply.options import ApplyOptions
+from stead.apply.project_backup_key import keep_key
 from stead.apply.target import Target
-from stead.cli.fleet.backup_copies import find_copies, require_origin
-from stead.cli.fleet.backup_stores import read_source
+from stead.cli.fleet.backup import merge_catalogs
+from stead.cli.fleet.backup_copies import LocalCopy, find_copies, require_origin
+from stead.cli.fleet.backup_stores import find_fleet_key, read_source
 from stead.cli.fleet.restore_sources import Wish, choose_copy
-from stead.cli.fleet.restoring_host import RestoringHost
+from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
+from stead.cli.project.backup_gathering import BackupGathering
+from stead.cli.project.backup_sets import list_regular
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
-from stead.cli.project.saved_variables import read_saved_variables
+from stead.cli.project.saved_variables import read_saved_variables, stage_saved_variables
 from stead.cli.project.variable_store import VariableStore
 from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
-from stead.plan import placement
+from stead.plan import placement, restore_plan
+from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
+from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
 from steadlib.files import translate_os_errors
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import FormerName
-from supervisor.fleet.data.source_messages import AdoptTransfer
+from supervisor.fleet.data.messages import ChooseRecovery, ReadBackupSettings
+from supervisor.fleet.project_messages import GetProjectHistory
+from supervisor.model.backups.data_loss import FILES
 from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.source_paths import is_on_hosts
-from supervisor.model.backups.tasks import BackupSource
+from supervisor.model.backups.tasks import (
+    BackupSource,
+    Catalog,
+    Location,
+    RestorePoint,
+    SavedGroup,
+)
 
 
-def _place_services(target: Target, fleet: FleetFile, state: RingState) -> dict[str, set[str]]:
+def place_services(target: Target, fleet: FleetFile, state: RingState) -> dict[str, set[str]]:
     return placement.place_services(placement.build_layout(fleet, state, target.setup), state)
 
 
@@ -49,7 +64,7 @@ def list_lost_services(target: Target, fleet: FleetFile, state: RingState) -> li
     if not state.fleet.declaration.services:
         return sorted(fleet.services)
     before = placement.place_services(state.fleet.declaration, state)
-    after, lost = _place_services(target, fleet, state), []
+    after, lost = place_services(target, fleet, state), []
     for status in state.fleet.data:
         name = status.service
         if not status.has_data or name not in after or after[name] & before.get(name, set()):
@@ -77,16 +92,136 @@ class DataRecovery:
     ) -> None:
         self._checkout, self._project, self._wish = checkout, checkout.project, wish
         self._target, self._ring, self._state, self._cleanup = target, target.ring, state, cleanup
+        self._is_declared = bool(state.fleet.declaration.services)
+        self._hosts: dict[str, str] = {}  # The host that reads each service's backups.
 
     def prepare(
         self, written: FleetFile, options: ApplyOptions, lost: Sequence[str]
     ) -> PreparedRestore:
-        self._require_newest()
-        hosts = {name: self._choose_host(written, name) for name in lost}
-        copied_at = {}
-        if (directory := self._wish.directory) is not None:
-            copied_at = self._upload_copies(written, directory, hosts)
-        fleet = BackupPreparation(
+        application, moment = self._project.service, self._find_moment()
+        wants_newest = not self._wish.backup_id and moment in (None, LATEST)
+        # A ring that has survived has the newest variables.
+        keeps_variables = self._is_declared and wants_newest and self._wish.directory is None
+        names = [*lost] if keeps_variables else sorted({*lost, application})
+        self._hosts = {name: self._choose_host(written, name) for name in names}
+        choices = self._gather(written, moment) if is_on_hosts(written.backups.place) else {}
+        fleet = self._read_backups(written)
+        self._require_backups(fleet, lost)
+        names = [name for name in names if name in fleet.saved or name not in lost]
+        if not choices:
+            choices = self._choose(names, moment, self._read_catalogs(fleet, names))
+        requests = {name: self._build_request(fleet, name, choices[name]) for name in names}
+        points = {name: self._preview(request) for name, request in requests.items()}
+        saved = None
+        if not keeps_variables:
+            saved = self._read_settings(fleet, points[application])
+            fleet = self._restore_settings(fleet, saved)
+
+        def before_steps(plan: FleetPlan) -> None:
+            options.before_steps(plan)
+            for name in set(lost).intersection(requests):
+                self._ring.send_to(self._hosts[name], requests[name])
+
+        ids = [point.backup_id for _, point in sorted(points.items()) if point.backup_id]
+        return PreparedRestore(
+            fleet=fleet,
+            options=replace(options, before_steps=before_steps),
+            backup_id=next(
+                (item for item in ids if item.startswith(self._wish.backup_id)),
+                fleet.saved[min(fleet.saved.keys() & lost)].id,
+            ),
+            moments={name: point.files_at or point.at for name, point in points.items()},
+            saved=saved,
+            is_recovery=True,
+        )
+
+    def _find_moment(self) -> float | None:
+        wish = self._wish
+        if wish.origin is not None:
+            cause = "must be deployed on these hosts first, because --from-env restores no settings"
+            raise ConflictError(self._project.service, cause, next="stead up")
+        if not wish.before_release:
+            return wish.at
+        if not (self._is_declared and wish.force):
+            raise UsageError(
+                "--before-release",
+                "cannot return to a release while the data's host is lost",
+                next="check out the commit of that time, and pass --at TIME and --force",
+            )
+        history = self._ring.send(GetProjectHistory()).entries[::-1]
+        deployment, _ = restore_plan.find_project_deployment(history, wish.before_release)
+        return deployment.at - restore_plan.BEFORE_REVISION_S
+
+    def _choose_host(self, fleet: FleetFile, service: str) -> str:
+        hosts = place_services(self._target, fleet, self._state)[service]
+        if not (reachable := sorted(filter(self._state.is_reachable, hosts))):
+            raise UnavailableError(service, "has no reachable host", next="start its new host")
+        return reachable[0]
+
+    # --- The backups
+
+    def _gather(self, fleet: FleetFile, moment: float | None) -> dict[str, Choice]:
+        """Give each host the backups that it needs from a directory, and return the choices."""
+        ring, state, directory = self._ring, self._state, self._wish.directory
+        if self._is_declared:
+            keep_key(ring, state)
+        new_hosts = set[str]().union(*place_services(self._target, fleet, state).values())
+        gathering = BackupGathering(ring, state, fleet, sorted(new_hosts), self._cleanup)
+        copies = self._find_copies(fleet, directory) if directory is not None else {}
+        uses_only_copies = directory is not None and moment != LATEST
+        catalogs = {}
+        for name in self._hosts:
+            copied = [copy.read_catalog() for copy in copies.get(name, ())]
+            stored = [] if uses_only_copies else [gathering.read_catalog(name)]
+            catalogs[name] = merge_catalogs([*copied, *stored])
+        if directory is not None and not copies[self._project.service]:
+            choose_copy([], Wish(service=self._project.service, host=""), directory)
+        choices = self._choose(list(self._hosts), moment, catalogs)
+        for name, host in self._hosts.items():
+            choice = choices[name]
+            if directory is not None and copies[name]:
+                wish = Wish(service=name, host=host, backup_id=choice.backup_id, at=choice.at)
+                gathering.upload(choose_copy(copies[name], wish, directory), host)
+            if not uses_only_copies:
+                gathering.bring(name, host, choice)
+        return choices
+
+    def _find_copies(self, fleet: FleetFile, directory: Path) -> dict[str, list[LocalCopy]]:
+        copies = {}
+        with translate_os_errors(directory):
+            for name in self._hosts:
+                copies[name] = find_copies(directory, fleet.backup_name, [FormerName(name)])
+                for copy in copies[name]:
+                    require_origin(copy, fleet.backup_name, [FormerName(name)])
+        return copies
+
+    def _choose(
+        self, names: Sequence[str], moment: float | None, catalogs: Mapping[str, Catalog]
+    ) -> dict[str, Choice]:
+        if self._wish.backup_id:
+            named = find_backup(self._wish.backup_id, catalogs)
+            return {
+                name: choose_for_backup(
+                    name,
+                    named,
+                    catalogs,
+                    moment if name_kind(self._project, name) == "postgresql" else None,
+                )
+                for name in names
+            }
+        choices = dict.fromkeys(names, Choice(at=moment or LATEST))
+        if moment is None and self._wish.directory is not None:  # A host may have newer ones.
+            for name in names:
+                if rows := list_regular(catalogs[name]):
+                    newest = max(rows, key=lambda row: (row.generation, row.at))
+                    choices[name] = Choice(backup_id=newest.id)
+        return choices
+
+    def _read_backups(self, written: FleetFile) -> FleetWithBackups:
+        if self._wish.directory is not None and not is_on_hosts(written.backups.place):
+            cause = "requires a backup-to that is a directory, if the hosts are new"
+            raise UsageError("--from", cause, next="remove backup-to until the restore is done")
+        return BackupPreparation(
             self._ring,
             FleetWithBackups.start_from(written),
             self._state,
@@ -94,67 +229,11 @@ class DataRecovery:
             rotated_secrets=(),
             is_dry_run=False,
         ).run()
-        self._require_backups(fleet, lost)
-        if outdated := [name for name, at in copied_at.items() if fleet.saved[name].at < at - 1]:
-            cause = f"has older backups of {summarize_names(outdated)} than the copy"
-            raise ConflictError(fleet.backups.place, cause, next="move that directory away")
-        if not self._state.fleet.declaration.services:
-            self._store_variables(fleet)
-        restored = [name for name in lost if name in fleet.saved]
-        return PreparedRestore(
-            fleet=fleet,
-            options=options,
-            backup_id=fleet.saved[min(restored)].id,
-            moments={name: self._find_moment(fleet, name, hosts[name]) for name in restored},
-        )
-
-    def _require_newest(self) -> None:
-        wish = self._wish
-        if wish.origin is not None:
-            cause = "must be deployed on these hosts first, because --from-env restores no settings"
-            raise ConflictError(self._project.service, cause, next="stead up")
-        if wish.backup_id or wish.before_release or wish.at not in (None, LATEST):
-            raise UsageError(
-                "a restore onto new hosts",
-                "can only take the newest data",
-                next="run it without an ID, --at and --before-release, and then restore again",
-            )
-
-    def _choose_host(self, fleet: FleetFile, service: str) -> str:
-        hosts = _place_services(self._target, fleet, self._state)[service]
-        if not (reachable := sorted(filter(self._state.is_reachable, hosts))):
-            raise UnavailableError(service, "has no reachable host", next="start its new host")
-        return reachable[0]
-
-    def _upload_copies(
-        self, fleet: FleetFile, directory: Path, hosts: dict[str, str]
-    ) -> dict[str, float]:
-        """Give each host its service's backups, and return the time of the newest of each."""
-        place, times = fleet.backups.place, {}
-        if not is_on_hosts(place):
-            cause = "requires a backup-to that is a directory, if the hosts are new"
-            raise UsageError("--from", cause, next="remove backup-to until the restore is done")
-        for name, member_id in hosts.items():
-            with translate_os_errors(directory):
-                copies = find_copies(directory, fleet.backup_name, [FormerName(name)])
-                if not copies and name != self._project.service:
-                    continue  # The application's backup tells whether the server has existed.
-                copy = choose_copy(copies, Wish(service=name, host=member_id), directory)
-                require_origin(copy, fleet.backup_name, [FormerName(name)])
-                repository_id = hashlib.sha256((copy.path / "config").read_bytes()).hexdigest()
-                times[name] = max((row.at for row in copy.read_catalog().backups), default=0.0)
-            copy.list_keys()  # This fails before an upload that could not be read.
-            host = RestoringHost(self._ring, member_id, self._cleanup)
-            if host.identify(BackupSource(service=name, place=place)) != repository_id:
-                transfer = host.receive_repository(copy.path)
-                request = AdoptTransfer(transfer=transfer, service=name, place=place)
-                self._ring.send_to(member_id, request)
-        return times
 
     def _require_backups(self, fleet: FleetWithBackups, lost: Sequence[str]) -> None:
         """Raise an error unless all data of the project is going to be restored."""
         application, needed = self._project.service, set(lost)
-        if not self._state.fleet.declaration.services and application in fleet.saved:
+        if not self._is_declared and application in fleet.saved:
             needed = set(fleet.read_saved_record(application).fleet_services)
             unbound = sorted(needed - fleet.services.keys())
             if unbound and not self._wish.allows_differences:
@@ -171,23 +250,58 @@ class DataRecovery:
                 next="check backup-to; or add --from DIR, for a copy by stead backup --copy-to DIR",
             )
 
-    def _store_variables(self, fleet: FleetWithBackups) -> None:
-        readers = _place_services(self._target, fleet, self._state)[self._project.service]
-        store = VariableStore(self._checkout, self._ring, self._state, readers)
-        saved = fleet.saved[self._project.service].group
-        if table := store.stage(*read_saved_variables(saved, str(self._project.group), {})):
-            store.store_first(table)
-
-    def _find_moment(self, fleet: FleetWithBackups, service: str, host: str) -> float:
-        """Return the time of a service's newest data, which may be at the end of its log."""
-        saved_at, values = fleet.saved[service].at, fleet.provided_values
-        if name_kind(self._project, service) != "postgresql":
-            return saved_at
-        source = BackupSource(
+    def _build_source(self, fleet: FleetWithBackups, service: str) -> BackupSource:
+        """Return a service's backups. Without an access, the host uses its own."""
+        values = fleet.provided_values
+        return BackupSource(
             service=service,
             place=fleet.backups.place,
-            key=values[name_key_secret(service)],
+            key=values.get(name_key_secret(service)) or find_fleet_key(self._ring, self._state),
             access=values.get(ACCESS_SECRET, ""),
         )
-        ranges = read_source(self._ring, host, source).catalog.log_ranges
-        return max([saved_at, *(until for _, until in ranges)])
+
+    def _read_catalogs(self, fleet: FleetWithBackups, names: Sequence[str]) -> dict[str, Catalog]:
+        if not self._wish.backup_id:
+            return {}
+        sources = {name: self._build_source(fleet, name) for name in names}
+        return {
+            name: read_source(self._ring, self._hosts[name], source).catalog
+            for name, source in sources.items()
+        }
+
+    def _build_request(self, fleet: FleetWithBackups, name: str, choice: Choice) -> ChooseRecovery:
+        source, kind = self._build_source(fleet, name), name_kind(self._project, name)
+        return ChooseRecovery(
+            service=name,
+            kind="" if kind == FILES else kind,
+            location=Location(place=source.place, key=source.key, access=source.access),
+            backup_id=choice.backup_id,
+            at=None if choice.at == LATEST else choice.at,
+            allows_differences=self._wish.allows_differences,
+        )
+
+    def _preview(self, request: ChooseRecovery) -> RestorePoint:
+        point = self._ring.send_to(self._hosts[request.service], replace(request, dry_run=True))
+        say(f"{request.service} gets {point.describe()}")
+        return point
+
+    # --- The variables
+
+    def _read_settings(self, fleet: FleetWithBackups, point: RestorePoint) -> SavedGroup:
+        name = self._project.service
+        if name in fleet.saved and fleet.saved[name].id == point.backup_id:
+            return fleet.saved[name].group
+        source = self._build_source(fleet, name)
+        request = ReadBackupSettings(service=name, backup_id=point.backup_id, source=source)
+        return self._ring.send_to(self._hosts[name], request).group
+
+    def _restore_settings(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
+        application, group = self._project.service, str(self._project.group)
+        if self._is_declared:
+            variables = stage_saved_variables(self._checkout, self._ring, self._state, saved)
+            return replace(fleet, restored_variables={group: variables})
+        readers = place_services(self._target, fleet, self._state)[application]
+        store = VariableStore(self._checkout, self._ring, self._state, readers)
+        if table := store.stage(*read_saved_variables(saved, group, {})):
+            store.store_first(table)
+        return fleet

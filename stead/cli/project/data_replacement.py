@@ -1,7 +1,8 @@
 """Prepare a restore of a project whose data stays on its hosts.
 
 Each service has its own backups. An ID names one of them, and the other services return to the
-moment of that backup. The variables come from the application's backup, even if it has no files.
+backups or the moment that belong to it. The variables come from the application's backup, even if
+it has no files.
 
 The data, the variables and the release are one change, which the hosts undo as a whole if the
 application fails.
@@ -23,10 +24,10 @@ from stead.cli.fleet.backup_stores import read_source
 from stead.cli.fleet.restore import PartChooser
 from stead.cli.fleet.restore_sources import OtherProject, SourceOptions, Wish, open_source
 from stead.cli.project.backing_up import list_backed_up
+from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
-from stead.cli.project.saved_variables import read_saved_variables
-from stead.cli.project.variable_store import VariableStore
+from stead.cli.project.saved_variables import stage_saved_variables
 from stead.clones import get_deployer_name
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
@@ -36,14 +37,13 @@ from stead.plan import restore_plan
 from stead.plan.restore_plan import RestorePart
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
-from steadlib.errors import ConflictError, NotFoundError, UsageError, joined
+from steadlib.errors import ConflictError, NotFoundError, SteadError, UsageError
 from supervisor.fleet.core.declaration import DeclaredData
-from supervisor.fleet.core.group_comparison import without_keys
 from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.data.messages import ReadBackupSettings, RestoreService
 from supervisor.fleet.project_messages import GetProjectHistory
 from supervisor.model.backups.moments import LATEST, describe_moment
-from supervisor.model.backups.tasks import BackupContents, BackupRow, RestorePoint, SavedGroup
+from supervisor.model.backups.tasks import BackupContents, Catalog, RestorePoint
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
@@ -76,6 +76,9 @@ class DataReplacement:
         prepared = FleetWithBackups.start_from(fleet)
         if is_undo_id(wish.backup_id):
             return self._add_parts(prepared, options, self._find_replaced_data(services))
+        if wish.is_move and not (wish.backup_id or moment or wish.directory or self._origin):
+            # The move brings PostgreSQL's last commit, as its log would.
+            services = [name for name in services if name_kind(self._project, name) != "postgresql"]
         requests = self._build_requests(services, moment)
         own_request = requests.pop(self._project.service)
         parts = [self._choose(request) for request in requests.values()]
@@ -92,14 +95,15 @@ class DataReplacement:
             if not parts:  # Any part would make the deployment ask.
                 moment_text = describe_moment(application.point.at)
                 confirm_plan([f"restore the variables of {moment_text}"], yes=options.yes)
-            variables = {str(self._project.group): self._stage_variables(contents.group)}
-            prepared = replace(prepared, restored_variables=variables)
+            table = stage_saved_variables(self._checkout, self._ring, self._state, contents.group)
+            prepared = replace(prepared, restored_variables={str(self._project.group): table})
         elif not parts:
             raise NotFoundError(f"environment {self._origin.environment}", "has no data to restore")
         for chooser in self._choosers:
             chooser.back_up_replaced_files()
-        with_variables = application if self._origin is None else None
-        return self._add_parts(prepared, options, parts, with_variables)
+        if self._origin is not None:
+            return self._add_parts(prepared, options, parts)
+        return replace(self._add_parts(prepared, options, parts, application), saved=contents.group)
 
     def _add_parts(
         self,
@@ -168,20 +172,22 @@ class DataReplacement:
     def _build_requests(
         self, services: Sequence[str], moment: float | None
     ) -> dict[str, RestoreService]:
-        owner, row = self._find_backup(services) if self._wish.backup_id else ("", None)
-        requests = []
-        for name in services:
-            request, at = self._build_request(name), moment
-            follows_log = moment is not None and name_kind(self._project, name) == "postgresql"
-            if row is not None and not follows_log:
-                if name == owner:
-                    requests.append(replace(request, backup_id=row.id))
-                    continue
-                at = row.at
-            requests.append(
-                replace(request, at=None if at == LATEST else at, is_latest=at == LATEST)
+        choices = dict.fromkeys(services, Choice(at=moment))
+        if self._wish.backup_id:
+            catalogs, errors = self._read_catalogs(services)
+            named = find_backup(self._wish.backup_id, catalogs, errors)
+            for name in services:
+                log_moment = moment if name_kind(self._project, name) == "postgresql" else None
+                choices[name] = choose_for_backup(name, named, catalogs, log_moment)
+        return {
+            name: replace(
+                self._build_request(name),
+                backup_id=choice.backup_id,
+                at=None if choice.at == LATEST else choice.at,
+                is_latest=choice.at == LATEST,
             )
-        return {request.service: request for request in requests}
+            for name, choice in choices.items()
+        }
 
     def _name_source(self, service: str) -> str:
         """Return the service whose backups a service gets."""
@@ -189,9 +195,11 @@ class DataReplacement:
             return service
         return self._wish.origin.project.service + service.removeprefix(self._project.service)
 
-    def _find_backup(self, services: Sequence[str]) -> tuple[str, BackupRow]:
-        """Return the backup with the wished ID, and the service that gets it."""
-        origin, backup_id = self._origin, self._wish.backup_id
+    def _read_catalogs(
+        self, services: Sequence[str]
+    ) -> tuple[dict[str, Catalog], list[SteadError]]:
+        """Return the backups that each service could get, and why some may be missing."""
+        origin = self._origin
         sources = {self._name_source(name): name for name in services}
         errors = []
         if (directory := self._wish.directory) is not None:
@@ -203,20 +211,7 @@ class DataReplacement:
             histories = {name: backup.fetch_history(ring, state, name) for name in sorted(names)}
             catalogs = {name: history.catalog for name, history in histories.items()}
             errors = [error for history in histories.values() for error in history.errors]
-        matches = [
-            (sources[name], row)
-            for name, catalog in catalogs.items()
-            for row in catalog.backups
-            if name in sources and (row.id.startswith(backup_id) or backup_id.startswith(row.id))
-        ]
-        subject = f"backup {backup_id[:64]}"
-        if len(matches) > 1:
-            raise UsageError(subject, "matches several backups", next="pass the whole ID")
-        if not matches:
-            raise joined(
-                [NotFoundError(subject, "was not found", next="stead backup --list"), *errors]
-            )
-        return matches[0]
+        return {sources[name]: catalogs[name] for name in sources.keys() & catalogs.keys()}, errors
 
     def _choose(self, request: RestoreService) -> RestorePart:
         name = request.service
@@ -263,6 +258,8 @@ class DataReplacement:
             rows = read_source(ring, host, source).catalog.backups
         if source is None or not source.is_extract:  # An extract has only the chosen backup.
             rows = [row for row in rows if request.backup_id in ("", row.id)]
+        if not request.backup_id and request.at is None and not request.is_latest:
+            rows = [row for row in rows if not row.is_interim] or rows
         if not (rows := [row for row in rows if row.at <= (request.at or LATEST)]):
             raise NotFoundError(name, "has no backup of that time", next="stead backup --list")
         row = max(rows, key=lambda row: row.at)
@@ -276,8 +273,3 @@ class DataReplacement:
             service=part.request.service, backup_id=part.point.backup_id, source=part.request.source
         )
         return self._ring.send_to(part.host, request)
-
-    def _stage_variables(self, saved: SavedGroup) -> dict[str, object]:
-        group, store = self._project.group, VariableStore(self._checkout, self._ring, self._state)
-        present = without_keys(store.read_config(), self._state.get_group(group).file_keys)
-        return store.stage(*read_saved_variables(saved, str(group), present))

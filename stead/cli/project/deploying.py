@@ -22,6 +22,7 @@ from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
+from stead.cli.project import unfinished_restore
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed
 from stead.cli.project.first_starts import watch_first_starts
@@ -127,6 +128,8 @@ def deploy(
         checkout.save()
         watch_first_starts(project, connections, target.ring, state)
         change.finish(state)
+        if adjust is None:
+            unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))
 

@@ -11,6 +11,7 @@ from stead.files.completed_fleet import FleetWithBackups
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from supervisor.model.backups.data_loss import FILES
+from supervisor.model.backups.tasks import SavedGroup
 
 
 class RestoreWish(Struct, frozen=True, kw_only=True):
@@ -24,6 +25,13 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
     allows_differences: bool = False
     job_wait_s: float
     force: bool = False
+    is_move: bool = False  # Whether the data moves to other hosts afterwards.
+
+    @property
+    def text(self) -> str:
+        """What tells this restore from another one."""
+        environment = self.origin.project.environment if self.origin else ""
+        return repr((self.backup_id, self.at, self.before_release, self.directory, environment))
 
 
 class PreparedRestore(Struct, frozen=True, kw_only=True):
@@ -33,6 +41,8 @@ class PreparedRestore(Struct, frozen=True, kw_only=True):
     options: ApplyOptions
     backup_id: str
     moments: dict[str, float]
+    saved: SavedGroup | None = None  # The application's settings, if they are restored.
+    is_recovery: bool = False
 
 
 def name_kind(project: Project, service: str) -> str:

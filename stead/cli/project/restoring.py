@@ -1,13 +1,13 @@
 """Carry out `stead restore`, a deployment that also replaces a project's data and variables.
 
 data_replacement.py prepares it if the data stays on its hosts, and data_recovery.py if those hosts
-are lost.
+are lost. data_move.py adds a second deployment if the data leaves hosts that are reachable.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 
 from msgspec.structs import replace
 
@@ -16,63 +16,155 @@ from stead.apply.options import ApplyOptions
 from stead.apply.packages.releases import BuildOptions
 from stead.apply.target import Target
 from stead.cli.fleet.restore_sources import OtherProject
-from stead.cli.project import connecting, data_recovery, deploying
+from stead.cli.project import connecting, data_move, data_recovery, deploying, unfinished_restore
 from stead.cli.project.backing_up import build_no_backups_error, name_project_backups
 from stead.cli.project.data_replacement import DataReplacement
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import HostOptions
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
+from stead.cli.project.saved_files import add_missing_files, revert_files
+from stead.cli.project.unfinished_restore import UnfinishedRestore
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
+from stead.hosts.confirmation import confirm_plan
 from stead.hosts.restore_time import format_at
+from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
 from stead.project.up import Result
-from steadlib.errors import ConflictError, DeniedError, SteadError, UsageError
+from steadlib.cli.console import say
+from steadlib.errors import BuildError, ConflictError, DeniedError, ServiceError, UsageError
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
 def restore(checkout: ProjectDirectory, wish: RestoreWish, *, yes: bool) -> Result:
-    project = checkout.project
     _check_wish(checkout, wish)
-    _refuse_if_former_hosts_serve(checkout)
-    prepared: list[PreparedRestore] = []
-    with ExitStack() as cleanup:
-        origin = _open_origin(wish, cleanup)
-        advise_for_project(project)
+    if (present := data_move.find_present_hosts(checkout)) is None:
+        return Restore(checkout, wish, yes=yes).run()
+    say(f"restoring {checkout.project.service} on its present hosts, and moving it afterwards")
+    return Restore(present, replace(wish, is_move=True), yes=yes).run(destination=checkout)
 
-        def prepare(
+
+class Restore:
+    """One restore onto the hosts of `checkout`."""
+
+    def __init__(self, checkout: ProjectDirectory, wish: RestoreWish, *, yes: bool) -> None:
+        self._checkout, self._wish, self._yes = checkout, wish, yes
+        self._cleanup = ExitStack()
+        self._origin: OtherProject | None = None
+        self._prepared: PreparedRestore | None = None
+        self._record: UnfinishedRestore | None = None
+        # With --before-release, the checkout is either not deployed or meant to be older.
+        self._force = wish.force or bool(wish.before_release and wish.origin is None)
+
+    def run(self, destination: ProjectDirectory | None = None) -> Result:
+        """Restore the project, and then move it if `destination` has other hosts."""
+        project = self._checkout.project
+        with self._cleanup, _translating_errors(project):
+            self._origin = _open_origin(self._wish, self._cleanup)
+            advise_for_project(project)
+            result = self._deploy_with_any_release()
+            prepared, record = self._prepared, self._record
+            assert record is not None
+            if prepared is not None and prepared.saved is not None:
+                with connecting.open_ring(self._checkout, is_quiet=True) as (_, ring, _):
+                    revert_files(ring, str(project.group), prepared.saved.files)
+            if destination is not None:
+                result = self._move(destination)
+        unfinished_restore.forget(self._checkout)
+        moments = {name_kind(project, name): format_at(at) for name, at in record.moments.items()}
+        return replace(result, backup=record.backup_id, resumed=prepared is None, moments=moments)
+
+    def _deploy(
+        self,
+        checkout: ProjectDirectory,
+        adjust: deploying.Adjustment,
+        builds: BuildOptions,
+        *,
+        keeps_releases: bool = False,
+    ) -> Result:
+        hosts = HostOptions(
+            keeps_releases=keeps_releases, may_leave_data=True, job_wait_s=self._wish.job_wait_s
+        )
+        options = deploying.build_options(builds, yes=self._yes)
+        return deploying.deploy(
+            checkout, options, force=self._force, command="restore", hosts=hosts, adjust=adjust
+        )
+
+    def _deploy_with_any_release(self) -> Result:
+        """Deploy the checkout, or the backup's release if the checkout cannot be built."""
+        try:
+            return self._deploy(self._checkout, self._prepare, BuildOptions())
+        except BuildError as error:
+            saved = self._prepared.saved if self._prepared is not None else None
+            if saved is None or not saved.release:
+                raise
+            say(f"your checkout cannot be built: {error}")
+            confirm_plan([f"deploy the backup's release {saved.release} instead"], yes=self._yes)
+            builds = BuildOptions(pinned={self._checkout.project.service: saved.release})
+            return self._deploy(self._checkout, self._prepare, builds)
+
+    def _prepare(
+        self, target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState
+    ) -> tuple[FleetFile, ApplyOptions]:
+        checkout, wish, cleanup = self._checkout, self._wish, self._cleanup
+        earlier = unfinished_restore.read(checkout)
+        if earlier is not None and earlier.is_continued_by(wish.text, state):
+            say("completing the interrupted restore, which has already replaced the data")
+            self._record = earlier
+            return fleet, options
+        if options.builds.pinned:  # The release is not that of the checkout's commit.
+            options = replace(options, clone=None)
+        if lost := data_recovery.list_lost_services(target, fleet, state):
+            recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
+            prepared = recovery.prepare(fleet, options, lost)
+        else:
+            replacement = DataReplacement(checkout, wish, self._origin, target.ring, state, cleanup)
+            prepared = replacement.prepare(fleet, options)
+        record = UnfinishedRestore(
+            wish=wish.text,
+            at=state.facts.now,
+            revision=state.fleet.revision,
+            generations={status.service: status.generation for status in state.fleet.data},
+            is_recovery=prepared.is_recovery,
+            backup_id=prepared.backup_id,
+            moments=prepared.moments,
+        )
+        self._prepared, self._record = prepared, record
+
+        def before_steps(plan: FleetPlan) -> None:
+            prepared.options.before_steps(plan)
+            if prepared.saved is not None and state.fleet.declaration.services:
+                add_missing_files(target.ring, str(checkout.project.group), prepared.saved.files)
+            unfinished_restore.record(checkout, record)
+
+        return prepared.fleet, replace(prepared.options, before_steps=before_steps)
+
+    def _move(self, destination: ProjectDirectory) -> Result:
+        def bring_backups(
             target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState
         ) -> tuple[FleetFile, ApplyOptions]:
-            if lost := data_recovery.list_lost_services(target, fleet, state):
-                recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
-                prepared.append(recovery.prepare(fleet, options, lost))
-            else:
-                replacement = DataReplacement(checkout, wish, origin, target.ring, state, cleanup)
-                prepared.append(replacement.prepare(fleet, options))
-            return prepared[0].fleet, prepared[0].options
+            data_move.bring_backups(target, fleet, state, self._cleanup)
+            return fleet, options
 
-        options = deploying.build_options(BuildOptions(), yes=yes)
-        # With --before-release, the checkout is either not deployed or meant to be older.
-        force = wish.force or bool(wish.before_release and origin is None)
-        hosts = HostOptions(may_leave_data=True, job_wait_s=wish.job_wait_s)
-        with _asking_for_existing_key(project):
-            result = deploying.deploy(
-                checkout, options, force=force, command="restore", hosts=hosts, adjust=prepare
-            )
-    moments = {name_kind(project, name): format_at(at) for name, at in prepared[0].moments.items()}
-    return replace(result, backup=prepared[0].backup_id, resumed=False, moments=moments)
+        return self._deploy(destination, bring_backups, BuildOptions(), keeps_releases=True)
 
 
 @contextmanager
-def _asking_for_existing_key(project: Project) -> Iterator[None]:
-    """Replace the advice to create a key, which would not open the backups."""
+def _translating_errors(project: Project) -> Iterator[None]:
+    """Give a project's exit codes to an incomplete backup and to a missing key."""
     try:
         yield
+    except ConflictError as error:
+        if not error.data.get("is_incomplete"):
+            raise
+        advice = "choose another backup, or add --partial"
+        raise ServiceError(error.subject, error.cause, next=advice) from None
     except UsageError as error:
         if not error.data.get("lacks_backup_key"):
             raise
+        # The error advises a new key, which would not open the backups.
         subject, advice = (
             f"the backup key of {project.service}",
             advise_key(name_project_backups(project)),
@@ -105,27 +197,3 @@ def _open_origin(wish: RestoreWish, cleanup: ExitStack) -> OtherProject | None:
         return origin
     opened = cleanup.enter_context(connecting.open_project(wish.origin))
     return replace(origin, opened=(opened.ring, opened.state))
-
-
-def _refuse_if_former_hosts_serve(checkout: ProjectDirectory) -> None:
-    """Refuse to start a second copy of the project on hosts that are all new."""
-    project, former_hosts = checkout.project, checkout.previous_hosts
-    labels = {login.label for login in project.hosts}
-    if not former_hosts or any(login.label in labels for login in former_hosts):
-        return
-    former_project = replace(project, hosts=former_hosts, placement={})
-    is_running = False
-    with (
-        suppress(SteadError),
-        connecting.open_project(replace(checkout, project=former_project), is_quiet=True) as opened,
-    ):
-        is_running = opened.state.fleet.declaration.services[project.service].parse().should_run
-    if is_running:
-        copying, restoring = "", "restore again"
-        if not project.backup_location:
-            copying, restoring = " --copy-to DIR", "restore with --from DIR"
-        raise ConflictError(
-            project.service,
-            "still runs on its former hosts, whose later writes would be lost",
-            next=f"run stead backup{copying} and stead down, and then {restoring}",
-        )

@@ -10,11 +10,24 @@ from typing import Any
 
 from hart.config.secret_reference import RING, references
 from hart.toml import loads
+from stead.apply.ring import Ring
+from stead.cli.project.variable_store import VariableStore
+from stead.files.project_directory import ProjectDirectory
+from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
 from supervisor.fleet.core.group_comparison import without_keys
 from supervisor.fleet.core.project_variables import list_changed_keys, name_key
 from supervisor.model.backups.tasks import SavedGroup
 from supervisor.model.secrets.versions import split_name
+
+
+def stage_saved_variables(
+    checkout: ProjectDirectory, ring: Ring, state: RingState, saved: SavedGroup
+) -> dict[str, Any]:
+    """Store a declared project's saved secrets, and return the variables that refer to them."""
+    group, store = checkout.project.group, VariableStore(checkout, ring, state)
+    present = without_keys(store.read_config(), state.get_group(group).file_keys)
+    return store.stage(*read_saved_variables(saved, str(group), present))
 
 
 def read_saved_variables(

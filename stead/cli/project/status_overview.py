@@ -49,6 +49,7 @@ def build_overview(findings: Findings) -> dict[str, object]:
     has_backups = not state.fleet.declaration.backups.is_declined
     optional = {
         "deployed": describe_deployment(status.history, project.service, release, now_s),
+        "restore": describe_returned_restore(status.data),
         "rollout": next((item.text for item in status.problems if is_rollback(item)), ""),
         "maintenance": f"on; to end it: {project.format_command('maintenance off')}"
         if rules.get(MAINTENANCE_KEY)
@@ -88,6 +89,12 @@ def describe_deployment(
     first = min(revisions, key=lambda item: item.revision)
     source = f"commit {first.checkout}" if first.checkout else "a directory without a commit"
     return f"{source} by {first.author}, {describe_duration(max(0, round(now_s - first.at)))} ago"
+
+
+def describe_returned_restore(data: Sequence[DataStatus]) -> str:
+    """Describe the last restore if it was rolled back, and otherwise return ""."""
+    origins = (item.origin for item in data if item.is_returned)
+    return next((f"the last restore was rolled back; the data was {text}" for text in origins), "")
 
 
 def list_addresses(findings: Findings) -> list[str]:

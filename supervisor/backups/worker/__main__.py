@@ -67,6 +67,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:  # noqa: C901  One case
             copying.serve_backups(task, stop)
         case tasks.CopyBackups():
             copying.copy_backups(task)
+        case tasks.MergeBackups():
+            copying.merge_backups(task)
         case tasks.FetchLog():
             standby_log.fetch_log(task)
         case tasks.ListBackups():
@@ -77,6 +79,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:  # noqa: C901  One case
             result = restoring.read_contents(task)
         case tasks.Stage():
             result = restoring.stage(task)
+        case tasks.PreviewStage():
+            result = restoring.preview_stage(task)
         case tasks.ReadUsage():
             result = usage.read_usage(task)
         case tasks.Convert():

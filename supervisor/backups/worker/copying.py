@@ -1,4 +1,4 @@
-"""Serve a service's backups to its copy host, or fetch them there.
+"""Copy a service's backups from one host's directory to another's.
 
 The serving host leaves a *marker* in its repository. If the copy host finds that in its own
 directory, both hosts share a network file system, and there is nothing to copy.
@@ -9,15 +9,20 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import nullcontext, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from steadlib.errors import UnavailableError
 from steadlib.polling import poll_until
 from supervisor.backups.copier import Copier, Source
+from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.repository_server import CopyServer, Summary
+from supervisor.backups.worker.sources import open_source
 from supervisor.backups.worker.task_data_set import get_place, open_data_set
-from supervisor.model.backups.tasks import CopyBackups, ServeBackups
+from supervisor.client.local_root import ROOT
+from supervisor.model.backups.source_paths import locate_repository
+from supervisor.model.backups.tasks import BackupSource, CopyBackups, MergeBackups, ServeBackups
 
 MARKER_PREFIX: Final = ".served-"
 SERVER_WAIT_S: Final = 20.0  # The other host makes its offer before its worker has started.
@@ -59,6 +64,25 @@ def copy_backups(task: CopyBackups) -> None:
             copier.read_copies(task.generation)
         else:
             copier.copy_missing(source, summary, task.generation)
+
+
+def merge_backups(task: MergeBackups) -> None:
+    with open_source(task.source) as repositories:
+        source = repositories.backups
+        target = replace(
+            source,
+            address=locate_repository(ROOT, BackupSource(service=task.service, place=task.place)),
+            credentials={
+                "RESTIC_FROM_REPOSITORY": source.address,
+                "RESTIC_FROM_PASSWORD": source.password,
+            },
+        )
+        with open_data_set(task).lock():
+            present = {snapshot.id for snapshot in target.list_snapshots()}
+            missing = [item.restic_id for item in source.list_snapshots() if item.id not in present]
+            if missing:
+                guard = DiskGuard(Path(target.address), is_strict=True)
+                target.run("copy", "--quiet", "--no-lock", *missing, guard=guard)
 
 
 def _await_summary(source: Source) -> Summary:

@@ -35,7 +35,7 @@ from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.log_catalog import LogEntry, Recovery
 from supervisor.backups.newest_backup import Lineage
 from supervisor.backups.restic import COPIES_DIR, Repository
-from supervisor.backups.snapshots import LaterBackup, Snapshot
+from supervisor.backups.snapshots import LaterBackup, Snapshot, omit_interim
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
 from supervisor.backups.worker import replaced_data
 from supervisor.backups.worker.sources import Repositories, open_source, save_copied_log
@@ -56,6 +56,7 @@ from supervisor.model.backups.tasks import (
     Catalog,
     ListBackups,
     NewestBackup,
+    PreviewStage,
     ReadCheckpoint,
     ReadGeneration,
     ReadNewestBackup,
@@ -98,6 +99,8 @@ def list_backups(task: ListBackups) -> Catalog:
             complete=snapshot.is_complete,
             test_passed=tests.get(snapshot.id),
             needs_log=snapshot.needs_log,
+            is_scheduled=snapshot.is_scheduled,
+            is_interim=snapshot.is_interim,
             is_own=bool(task.owner) and snapshot.owner == task.owner,
         )
         for snapshot in snapshots
@@ -232,6 +235,8 @@ def describe_files(point: RestorePoint, task: Stage, selection: Selection) -> Re
 
 def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> Selection | None:
     """Return the data that a task asks for, or None if the location has none."""
+    if not task.backup_id and task.at is None:
+        snapshots = omit_interim(snapshots)
     # A generation counts only once it can be restored.
     usable = {snapshot.generation for snapshot in snapshots}
     usable.update(recovery.generation for recovery in log_catalog.list_recoveries(entries))
@@ -303,6 +308,12 @@ def _read_own_generation(task: Stage) -> int:
     with suppress(SteadError):
         return 0 if task.dry_run else read_generation(task)
     return 0
+
+
+def preview_stage(task: PreviewStage) -> RestorePoint | None:
+    with _open_repositories(task.wish) as repositories:
+        selection, _ = _choose(task.wish, repositories)
+    return selection and describe_files(selection.describe(0), task.wish, selection)
 
 
 def stage(task: Stage) -> RestorePoint | None:
@@ -384,6 +395,7 @@ def require_complete(task: Stage, staged: StagedBackup, backup: Snapshot | None)
             f"the backup of {task.service}",
             f"cannot be restored completely: {summarize_names(gaps)}",
             next=f"choose another, or {remedy} --partial",
+            is_incomplete=True,
         )
 
 

@@ -21,7 +21,7 @@ from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
-from supervisor.backups.restic import CHECKPOINT_TAG, OWNER_TAG, Repository
+from supervisor.backups.restic import CHECKPOINT_TAG, INTERIM_TAG, OWNER_TAG, Repository
 from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
@@ -29,6 +29,7 @@ from supervisor.backups.worker.task_data_set import (
     open_data_set,
 )
 from supervisor.base import clock
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.log_state import LEASE_FILE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
@@ -49,6 +50,9 @@ def back_up(task: BackUp) -> None:
             state = data.read_state()
             # Older versions stored another host's time in `saved`, but never its `sequence`.
             was_used = bool(state.saved and state.sequence) and place != HOST_PLACE
+            # The default location is no share, and restored data has no earlier backups to miss.
+            is_default = place.startswith(f"{DEFAULT_LOCATION}/")
+            was_used = was_used and not (is_default and task.generation > state.generation)
             prepare_repository(data.open_repository(), was_used=was_used)
             package = databases.find_package(task.service, task.group.release)
             packages = {task.kind or APPLICATION: package}
@@ -59,6 +63,7 @@ def back_up(task: BackUp) -> None:
                 group=task.group,
                 has_data=task.has_data,
             )
+            tags = [f"{OWNER_TAG}{task.owner}", f"{CHECKPOINT_TAG}{task.checkpoint}"]
             subject = Subject(
                 data=data,
                 generation=task.generation,
@@ -70,7 +75,7 @@ def back_up(task: BackUp) -> None:
                 test_command=f"stead backup --service {task.service} --test",
                 outdated_advice="if this fleet has been replaced, stop it; otherwise, run "
                 f"stead --on HOST svc accept-data {task.service}",
-                tags=[f"{OWNER_TAG}{task.owner}", f"{CHECKPOINT_TAG}{task.checkpoint}"],
+                tags=[*tags, INTERIM_TAG] if task.is_interim else tags,
                 saves_packages=place != HOST_PLACE,
             )
             run_steps(

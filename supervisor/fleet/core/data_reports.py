@@ -194,12 +194,17 @@ class BackupReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     state: BackupState
     is_responsible: bool = False
+    is_stopped_writer: bool = False  # Whether it backs up the stopped service on request.
     responsible_since: int = 0  # A Unix time.
     has_left: bool = False  # Whether the service has left the host, which keeps these backups.
     is_separate: bool = False  # Whether these backups have only this host's own data.
     settings_digest: str = ""  # This identifies the secrets and the release in the last backup.
     log_problem: str = ""
     is_log_current: bool = False
+
+    @property
+    def is_writer(self) -> bool:
+        return self.is_responsible or self.is_stopped_writer
 
 
 class BackupsRequest(Struct, frozen=True, kw_only=True):
@@ -325,6 +330,15 @@ class PendingRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     may_return: bool = False
 
 
+class RecoveryChoice(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a new host restores instead of the newest data, while `generation` is the latest."""
+
+    generation: int
+    backup_id: str = ""
+    at: float | None = None
+    allows_differences: bool = False
+
+
 class DataReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One host's fact about one service.
 
@@ -382,6 +396,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         other_name: The service's name before or after a rename, to which a rollback may return.
         has_joined: Whether a share takes the place of the data directory, which may then hang.
         is_adding: Whether the share has a final copy of this host's files that is yet to be added.
+        has_saved_data: Whether the service had data at the time of its last backup here.
         written_stores: The places on its own disk or in a directory to which it has written
             backups. Each has the ID of a directory's repository, or "".
     """
@@ -402,7 +417,9 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_joined: bool = False
     is_adding: bool = False
     settings_digest: str = ""
+    has_saved_data: bool = False
     restore: PendingRestore | None = None
+    recovery: RecoveryChoice | None = None
     written_stores: dict[str, str] = {}
 
     @property
@@ -420,6 +437,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     """The data and the backups of one service, as commands show them. Times are Unix times.
 
     Attributes:
+        is_returned: Whether the data is back because its last restore has failed.
         holders: The IDs of the members that have the current data.
         backup_host: The ID of the member that makes the backups, if it is reachable.
         separate_hosts: The IDs of the reachable members that each back up their own data.
@@ -438,6 +456,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     has_data: bool
     generation: int = 0
     origin: str = ""
+    is_returned: bool = False
     holders: list[str] = []
     backup_host: str = ""
     separate_hosts: list[str] = []

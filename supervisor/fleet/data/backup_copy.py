@@ -70,7 +70,7 @@ def _find_writer(view: RingView) -> tuple[str, DataReport] | None:
     """Return the other host that makes the only backups of a service, with its report."""
     for member_id, report in view.read_reports(view.name).items():
         backup = report.backup
-        if backup is None or not backup.is_responsible or backup.is_separate:
+        if backup is None or not backup.is_writer or backup.is_separate:
             continue
         if backup.state.place == view.backup_place and view.is_reachable(member_id):
             return member_id, report

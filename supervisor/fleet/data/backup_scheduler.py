@@ -84,6 +84,7 @@ from supervisor.model.backups.tasks import (
 from supervisor.model.secrets import sealed
 from supervisor.model.secrets.webhook import SECRETS_GROUP, URL_SECRET_NAME
 from supervisor.model.spec.spec import ServiceGroup, Topology
+from supervisor.model.template_rendering.release import PreparedRelease
 from supervisor.service.instance import Service
 
 BACKUP_RETRY_S: Final = (15.0, 3600.0)
@@ -127,6 +128,14 @@ def find_login(service: Service) -> ServerLogin | None:
     )
 
 
+def prepare_release(service: Service) -> PreparedRelease:
+    """Return the release that has written the data, also if it has yet to start again."""
+    if service.run.prepared is not None:
+        return service.run.prepared
+    package = service.host.installed_packages.get(service.release or service.spec.ident)
+    return service.prepare_package(package)
+
+
 def find_responsible(host: Host, service: Service) -> str:
     group, leader_id = service.spec.service_group, None
     if service.spec.is_job:  # A job does not serve.
@@ -147,14 +156,20 @@ class ServiceBackups:
         self._responsible_since = 0.0  # A Unix time, or 0.
         self._digest, self._digest_since = "", 0.0
         self._manual_runs = 0
+        self._follows_manual_run = False  # Whether the last regular backup was a manual one.
         self._is_separate = False
         self._can_be_reverted = False
         self._may_have_access = True  # Whether a worker may have left the key on this host.
+        self.is_stopped_writer = False  # Whether it backs up the stopped service on request.
         self.report: BackupReport | None = None
 
     @property
     def is_responsible(self) -> bool:
         return bool(self._responsible_since)
+
+    @property
+    def is_writer(self) -> bool:
+        return self.is_responsible or self.is_stopped_writer
 
     def stop(self) -> None:
         self._backup.cancel()
@@ -178,16 +193,22 @@ class ServiceBackups:
             elif self._may_have_access:
                 self._delete_access()
             self.report = backup_rules.build_former_report(self._read_state(), view.backup_place)
-            self._responsible_since = 0.0
+            self._responsible_since, self.is_stopped_writer = 0.0, False
             return inf
         self._may_have_access = True
         may_have_data = view.settings.is_separate or view.known is not None
-        self._is_separate = seen is not None and seen.is_separate and may_have_data
+        # A service that has been stopped since the supervisor's start has no situation.
+        is_unobserved = has_usable_data and not (
+            service.spec.should_run or view.settings.is_disposable
+        )
+        is_separate = seen.is_separate if seen else is_unobserved and view.has_several_hosts
+        self._is_separate = is_separate and may_have_data
         self._can_be_reverted = seen is not None and seen.can_be_reverted
         is_responsible = has_usable_data and self._should_back_up(view, service)
         if not is_responsible:
             self.stop()
         self._responsible_since = (self._responsible_since or clock.wall()) if is_responsible else 0
+        self.is_stopped_writer = has_usable_data and self._saves_stopped_data(view, service)
         self.report = self._build_report(view, service)
         if not is_responsible:
             return inf
@@ -201,16 +222,41 @@ class ServiceBackups:
             self._archiver.cancel()
         due_at = self._find_due_time(view, service, generation)
         if clock.now() >= due_at and not self._manual_runs:
-            work = partial(self._back_up, view, service, is_scheduled=True)
+            is_interim = self._is_interim(view, generation)
+            work = partial(self._back_up, view, service, is_scheduled=True, is_interim=is_interim)
             self._backup.ensure((backups, generation), work)
         times = (max(due_at, self._backup.retry_at), self._archiver.retry_at)
         return min((time for time in times if time > clock.now()), default=inf)
+
+    def _is_interim(self, view: RingView, generation: int) -> bool:
+        """Return whether a project's backup only follows a new digest or a failed manual one."""
+        report, local = self.report, view.records.get(self._name)
+        assert report is not None
+        if view.declaration.owner == FLEET_FILE or not local.settings_digest:
+            return False
+        if view.known is not None and not local.has_saved_data:
+            return False
+        schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
+        now_s, digest = clock.wall(), report.settings_digest
+        if self._follows_manual_run:
+            report = replace(report, state=replace(report.state, problem=""))
+        return backup_rules.find_due_time(report, schedule, generation, digest, now_s) > now_s
 
     def _should_back_up(self, view: RingView, service: Service) -> bool:
         has_data = view.settings.is_separate or view.records.get(self._name).has_had_files
         if self._is_separate and has_data and (service.serving or service.spec.is_job):
             return True
         return find_responsible(self._host, service) == view.own_id
+
+    def _saves_stopped_data(self, view: RingView, service: Service) -> bool:
+        """Return whether this host stands for a stopped group. A replicated one has no leader."""
+        spec = service.spec
+        if spec.should_run or spec.topology is Topology.LEADER or self.is_responsible:
+            return False
+        if self._is_separate:
+            return True
+        hosts = filter(view.is_reachable, view.list_receivers(self._name))
+        return not find_responsible(self._host, service) and min(hosts, default="") == view.own_id
 
     def find_archive_login(self, view: RingView, service: Service) -> ServerLogin | None:
         """Return the login for archiving the log. An archive can follow only one server's data."""
@@ -275,7 +321,13 @@ class ServiceBackups:
         try:
             await self._backup.wait()
             await self._back_up(
-                view, service, say, is_scheduled=False, test=test, may_expire=may_expire
+                view,
+                service,
+                say,
+                is_scheduled=False,
+                test=test,
+                may_expire=may_expire,
+                is_interim=not may_expire and view.declaration.owner != FLEET_FILE,
             )
             self._backup.cancel()  # Forget an earlier failure.
         except SteadError as error:
@@ -283,6 +335,7 @@ class ServiceBackups:
             raise
         finally:
             self._manual_runs -= 1
+            self._follows_manual_run = True
 
     def _find_due_time(self, view: RingView, service: Service, generation: int) -> float:
         assert self.report is not None
@@ -322,6 +375,7 @@ class ServiceBackups:
         own = BackupReport(
             state=backup_rules.summarize_state(state),
             is_responsible=self.is_responsible,
+            is_stopped_writer=self.is_stopped_writer,
             responsible_since=round(self._responsible_since),
             is_separate=self._is_separate,
             settings_digest=view.records.get(self._name).settings_digest,
@@ -417,14 +471,16 @@ class ServiceBackups:
         is_scheduled: bool,
         test: bool = False,
         may_expire: bool = True,
+        is_interim: bool = False,
     ) -> None:
+        self._follows_manual_run = self._follows_manual_run and is_interim
         checkpoint, is_on_host = await self._begin_checkpoint(view), view.backup_place == HOST_PLACE
         state = self._build_report(view, service).state
         digest = HOST_PLACE if is_on_host else self._compute_digest(view, service)
         location = read_location(self._host, view.declaration.backups, self._name)
         task = BackUp(
             service=self._name,
-            kind=get_kind(service.run.prepared),
+            kind=get_kind(prepare_release(service)),
             location=location,
             generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
             owner=checkpoint.owner,
@@ -435,6 +491,7 @@ class ServiceBackups:
             is_scheduled=is_scheduled,
             test=test,
             may_expire=may_expire,
+            is_interim=is_interim,
             needs_dump=backup_copy_rules.needs_dump(view.read_copies().values()),
             saved=state.saved,
             saved_generation=state.generation,
@@ -444,7 +501,7 @@ class ServiceBackups:
         )
         await self._record_store(view.records, location.place)
         await run_task(self._host, task, say)
-        view.records.save(self._name, settings_digest=digest)
+        view.records.save(self._name, settings_digest=digest, has_saved_data=task.has_data)
         await self._record_store(view.records, location.place)  # It may be a new repository.
 
     async def _record_store(self, records: DataRecords, place: str) -> None:

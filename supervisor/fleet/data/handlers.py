@@ -6,6 +6,8 @@ says about one service's data.
 
 from __future__ import annotations
 
+from math import inf
+
 from msgspec.structs import replace
 
 from steadlib.errors import ConflictError, NotFoundError
@@ -14,7 +16,7 @@ from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services.svc_lookup import build_unknown_service_error
 from supervisor.api.host import Host
 from supervisor.base.control.client import ProgressCallback
-from supervisor.fleet.core.data_reports import DataStatus
+from supervisor.fleet.core.data_reports import FIRST_GENERATION, DataStatus, RecoveryChoice
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data import checkpoints
 from supervisor.fleet.data.backup_scheduler import read_location
@@ -22,6 +24,7 @@ from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.messages import (
     AcceptData,
     BackUpService,
+    ChooseRecovery,
     GetProjectBackupKey,
     InspectBackups,
     ListServiceBackups,
@@ -32,11 +35,15 @@ from supervisor.fleet.data.source_handlers import complete_source, read_own_acce
 from supervisor.fleet.data.worker_tasks import run_task
 from supervisor.model.backups.tasks import (
     BackupContents,
+    BackupSource,
     Catalog,
     ListBackups,
     NewestBackup,
+    PreviewStage,
     ReadNewestBackup,
     ReadSettings,
+    RestorePoint,
+    Stage,
 )
 from supervisor.model.spec.spec import validate_service_name
 from supervisor.service.instance import Service
@@ -58,9 +65,9 @@ def require_backups(host: Host, name: str) -> RingView:
 @handler()
 async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> DataStatus:
     keeper, name = host.parts[DataKeeper], request.service
+    keeper.step()  # This notices a service's first file.
     view, service = require_backups(host, name), require_service(host, name)
-    keeper.step()
-    if not keeper.find(name).backups.is_responsible:
+    if not keeper.find(name).backups.is_writer:
         cause = f"is not backed up by {host.sys.hostname}, which does not serve or does not lead"
         raise ConflictError(name, cause, next="stead fleet status")
     try:
@@ -101,6 +108,36 @@ async def inspect_backups(
     location = replace(location, access=location.access or read_own_access(host, location.place))
     task = ReadNewestBackup(service=name, location=location, dry_run=request.dry_run)
     return await run_task(host, task)
+
+
+@handler()
+async def choose_recovery(host: Host, request: ChooseRecovery, _: ProgressCallback) -> RestorePoint:
+    name, location = validate_service_name(request.service), request.location
+    source = BackupSource(
+        service=name, place=location.place, key=location.key, access=location.access
+    )
+    is_latest = not request.backup_id and request.at is None
+    task = Stage(
+        service=name,
+        kind=request.kind,
+        backup_id=request.backup_id,
+        at=inf if is_latest else request.at,
+        allows_differences=request.allows_differences,
+        dry_run=True,
+        source=complete_source(host, source),
+    )
+    if (point := await run_task(host, PreviewStage(service=name, wish=task))) is None:
+        raise NotFoundError(name, "has no backup", next="stead backup --list")
+    if not request.dry_run:
+        view = host.parts[DataKeeper].read_view(name)
+        choice = RecoveryChoice(
+            generation=(view.known or FIRST_GENERATION).number,
+            backup_id=request.backup_id,
+            at=request.at,
+            allows_differences=request.allows_differences,
+        )
+        view.records.save(name, recovery=choice)
+    return point
 
 
 @handler()

@@ -315,7 +315,7 @@ class DataKeeper(HostPart, DataGuard):
         present = {key: report for key, report in states.items() if not report.has_left}
         if not any(report.state.saved for report in present.values()):
             states = present  # Their first backup is pending.
-        active = [key for key in states if states[key].is_responsible and view.is_reachable(key)]
+        active = [key for key in states if states[key].is_writer and view.is_reachable(key)]
         separate_hosts = sorted(key for key in active if states[key].is_separate)
         schedule = backup_rules.choose_schedule(backups, name)
         problems = {
@@ -346,6 +346,7 @@ class DataKeeper(HostPart, DataGuard):
             has_data=known is not None and not view.settings.is_disposable,
             generation=known.number if known else 0,
             origin=known.origin if known else "",
+            is_returned=known is not None and known.is_return,
             holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
             separate_hosts=separate_hosts,

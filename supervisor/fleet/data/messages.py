@@ -76,6 +76,22 @@ class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=T
     dry_run: bool = False
 
 
+class ChooseRecovery(Request[RestorePoint], tag="data recovery", kw_only=True):
+    """Choose what a host restores once it gets a service whose data is lost.
+
+    Without an ID or a moment, that is the latest data. This needs the control socket. If the
+    location's `access` is empty, the host uses that of its own services.
+    """
+
+    service: str
+    kind: str  # The kind of database server, or "" for plain files.
+    location: Location
+    backup_id: str = ""
+    at: float | None = None
+    allows_differences: bool = False
+    dry_run: bool = False
+
+
 class GetProjectBackupKey(Request[str], tag="data project key", kw_only=True):
     """Return the backup key of a project's service. This needs the control socket."""
 

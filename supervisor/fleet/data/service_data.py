@@ -241,9 +241,7 @@ class ServiceData:
                 due_at = self._enforce(service, obstacle, is_empty=True)
         else:
             due_at = self._step_service(view, service, seen)
-        # Without a situation, the service has either not been prepared, or needs no protection.
-        is_usable = self._find_obstacle(view, seen) is None if seen else not self._is_guarded(view)
-        is_usable = is_usable and not self._part.delays_backups(view)
+        is_usable = self._has_usable_data(view, seen) and not self._part.delays_backups(view)
         backup_at = self._step_backups(view, seen, has_usable_data=is_usable)
         retries = (self._transfer.retry_at, self._handing_over.retry_at, share_at)
         migration_at = self._migrator.step(view, service)
@@ -255,6 +253,18 @@ class ServiceData:
             due_at, backup_at, migration_at, *(time for time in retries if time > clock.now())
         )
 
+    def _has_usable_data(self, view: RingView, seen: Situation | None) -> bool:
+        if seen is not None:
+            return self._find_obstacle(view, seen) is None
+        if not self._is_guarded(view):
+            return True
+        # The service has not been prepared. If it is stopped, the records say what it has left.
+        service, local = self.service, view.records.get(self._name)
+        if service is None or service.spec.should_run or local.has_joined:
+            return False
+        is_emptied_since = local.has_had_files and observer.is_empty(service, None)
+        return view.known is None or (local.holds_known and not is_emptied_since)
+
     def _step_backups(
         self, view: RingView, seen: Situation | None, *, has_usable_data: bool
     ) -> float:
@@ -263,7 +273,7 @@ class ServiceData:
             view, service, seen, has_usable_data=has_usable_data, keeps_key=self._copy.needs_key
         )
         login = self.backups.find_archive_login(view, service) if service is not None else None
-        offer_at = self._offers.step(view, service if self.backups.is_responsible else None, login)
+        offer_at = self._offers.step(view, service if self.backups.is_writer else None, login)
         return min(copy_at, backup_at, offer_at, self._standby_log.step(view, service, login))
 
     def _must_switch_unasked(self, view: RingView) -> bool:
@@ -590,12 +600,20 @@ class ServiceData:
         """Make the staged data the latest generation. `stored_number` is the location's latest."""
         view = self._read_view()
         number = choose_next_number(view.known, stored_number, clock.wall())
-        view.records.save(self._name, known=Generation(number, token, origin), staged=token)
+        known = Generation(number, token, origin)
+        view.records.save(self._name, known=known, staged=token, recovery=None)
         self._wake()
 
     async def _restore_newest(self, view: RingView, seen: Situation) -> None:
         task = replace(self._build_stage(view, seen.kind), at=inf)
-        if (known := seen.known) is not None and (source := find_kept_source(view)) is not None:
+        known, choice = seen.known, view.records.get(self._name).recovery
+        if choice is not None and choice.generation != (known or FIRST_GENERATION).number:
+            choice = None
+        if choice is not None:
+            task = replace(task, allows_differences=choice.allows_differences)
+        if choice is not None and (choice.backup_id or choice.at is not None):
+            task = replace(task, backup_id=choice.backup_id, at=choice.at)
+        elif known is not None and (source := find_kept_source(view)) is not None:
             # If the last restore has no backup yet, the newest one would undo that restore.
             newest = await self._stage(view, replace(task, dry_run=True), ignore)
             if newest is not None and newest.generation < known.number:

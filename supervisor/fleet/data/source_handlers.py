@@ -23,12 +23,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from steadlib.errors import ConflictError, DeniedError, FormatError, NotFoundError, UnavailableError
+from steadlib.errors import DeniedError, FormatError, NotFoundError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors
 from steadlib.messages import from_plain, to_plain
 from supervisor.api.commands.handlers import handler
 from supervisor.api.host import Host
 from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.declaration import FormerName
@@ -70,6 +71,7 @@ from supervisor.model.backups.tasks import (
     Extract,
     ListBackups,
     Location,
+    MergeBackups,
     ReadNewestBackup,
     get_private_dir,
 )
@@ -200,7 +202,7 @@ async def export_repository(
     host: Host, request: ExportRepository, _: ProgressCallback
 ) -> AsyncGenerator[object]:
     source = _get_exported_source(host, request.service, request.source)
-    directory = Path(locate_repository(host.root, source))
+    directory = Path(locate_repository(host.root, source) + (LOG_SUFFIX if request.is_log else ""))
 
     async def stream() -> AsyncGenerator[object]:
         with translate_os_errors(directory):
@@ -242,20 +244,30 @@ async def adopt_transfer(host: Host, request: AdoptTransfer, _: ProgressCallback
     name = validate_service_name(request.service)
     if BackupPlace.parse(request.place).kind != "folder":
         raise FormatError(request.place, "is not a directory")
-    source = locate_repository(host.root, BackupSource(service=name, transfer=request.transfer))
+    transfer = BackupSource(service=name, transfer=request.transfer, key=request.key)
+    source = locate_repository(host.root, transfer)
     target = locate_repository(host.root, BackupSource(service=name, place=request.place))
     with translate_os_errors(Path(target)):
-        await asyncio.to_thread(_move_repository, Path(source), Path(target))
+        if await asyncio.to_thread(read_repository_id, target):
+            await run_task(host, MergeBackups(service=name, source=transfer, place=request.place))
+        else:
+            await asyncio.to_thread(_move_repository, Path(source), Path(target))
+        # The entries of a log archive refer to each other's IDs, which a merge would change.
+        log_paths = Path(source + LOG_SUFFIX), Path(target + LOG_SUFFIX)
+        await asyncio.to_thread(_move_repository, *log_paths)
 
 
 def _move_repository(source: Path, target: Path) -> None:
-    """Move a repository, which appears only once it is complete, even on another file system."""
-    if target.exists():
-        raise ConflictError(str(target), "already exists", next="move it away, or omit --from")
+    """Move a repository if it exists. It appears only once it is complete, on any file system."""
+    if not source.exists():
+        return
     make_dirs(target.parent, mode=0o700)
     incomplete = target.with_name(f".{target.name}.incomplete")
     shutil.rmtree(incomplete, ignore_errors=True)
     shutil.move(source, incomplete)
+    if target.exists():
+        stamp = clock.format_timestamp(clock.wall()).replace(":", "")
+        target.rename(target.with_name(f"{target.name}.until-{stamp}"))
     incomplete.rename(target)
 
 

@@ -103,6 +103,7 @@ class ExportRepository(Request[None], tag="data export", kw_only=True):
 
     service: str
     source: BackupSource | None = None  # It replaces the service's own backups.
+    is_log: bool = False  # Whether to stream the archive of PostgreSQL's log instead.
 
 
 class ReceivePiece(Request[None], tag="data receive", kw_only=True):
@@ -117,8 +118,9 @@ class DiscardTransfer(Request[None], tag="data discard", kw_only=True):
 
 
 class AdoptTransfer(Request[None], tag="data adopt", kw_only=True):
-    """Move a transfer to a directory without backups of a service. This needs the socket."""
+    """Add a transfer to a service's backups in a directory. This needs the control socket."""
 
     transfer: TransferName
     service: str
     place: str
+    key: str

@@ -156,6 +156,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     is_scheduled: bool
     test: bool = False
     may_expire: bool = True
+    is_interim: bool = False  # See `Snapshot` in backups/snapshots.py.
     needs_dump: bool = False  # Whether it is copied to a host that lacks PostgreSQL's log.
     saved: float = 0.0
     saved_generation: int = 0
@@ -199,6 +200,13 @@ class CopyBackups(Task[None], frozen=True, kw_only=True):
     generation: int
 
 
+class MergeBackups(Task[None], frozen=True, kw_only=True):
+    """Add the backups in `source` to those at `place`, which have the same key."""
+
+    source: BackupSource
+    place: str
+
+
 class FetchLog(Task[None], frozen=True, kw_only=True):
     """Respond to the request of the standby at `port` for the archived log (log_requests.py)."""
 
@@ -214,6 +222,8 @@ class BackupRow(Struct, frozen=True, kw_only=True):
     complete: bool
     test_passed: bool | None
     needs_log: bool
+    is_scheduled: bool = False
+    is_interim: bool = False
     is_own: bool = False  # Whether it is a backup of the responding host's copy of the data.
 
 
@@ -306,6 +316,12 @@ class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     dry_run: bool = False
     login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
     source: BackupSource | None = None  # The data comes from there, instead of the location.
+
+
+class PreviewStage(Task[RestorePoint | None], frozen=True, kw_only=True):
+    """Describe the data that `wish` chooses from its source, for a service that is not loaded."""
+
+    wish: Stage
 
 
 class Extract(Task[None], frozen=True, kw_only=True):
@@ -406,12 +422,14 @@ AnyTask = (
     | ArchiveLog
     | ServeBackups
     | CopyBackups
+    | MergeBackups
     | FetchLog
     | ReadUsage
     | ListBackups
     | ReadNewestBackup
     | ReadSettings
     | Stage
+    | PreviewStage
     | Extract
     | Convert
     | Switch

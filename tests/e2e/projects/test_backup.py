@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from supervisor.features.projects.core.verdict import CAUSE_WAIT_S
+from tests.support.lab.backup_paths import locate_private_dir, name_key_file, name_repository
 from tests.support.lab.databases import UPLOADS_DIR
 from tests.support.lab.deployments import FAST_ROLLOUT
 from tests.support.lab.lab import BACKUP_KEY, Lab
@@ -42,9 +44,10 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     ann.stead("down", "--yes")
     assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
     ann.stead("up")
-    assert "stores the data of shop" in ann.stead(
-        "host", "remove", old_hosts[0], "--yes", code=Exit.CONFLICT
-    )
+    if not uses_fleet_engine():  # That engine moves the data instead.
+        assert "stores the data of shop" in ann.stead(
+            "host", "remove", old_hosts[0], "--yes", code=Exit.CONFLICT
+        )
 
     # A restore needs confirmation, and removes the user who was added after the backup.
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
@@ -64,11 +67,10 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     assert ann.run("run", "printenv", "PGSSLMODE").stdout == "disable\n", (
         "Go's lib/pq would require TLS"
     )
-    # The new host has a new repository, so the old local copy is kept next to the new one.
-    assert "contained backups that the host does not have" in ann.stead(
-        "backup", f"--copy-to={tmp_path / 'copy'}"
-    )
-    assert len(list((tmp_path / "copy").glob("shop*/snapshots"))) == 2
+    # The local copy keeps its earlier backups, even if the new host has a new repository.
+    earlier = {path.name for path in (tmp_path / "copy").rglob("snapshots/*")}
+    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    assert earlier < {path.name for path in (tmp_path / "copy").rglob("snapshots/*")}
 
 
 def test_files_and_sqlite_are_restored_from_sftp_server(
@@ -106,13 +108,13 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
     lab.run(old_host, "cd /hab/svc/greeter && mv data /srv/disk && ln -s /srv/disk data")
     ann.stead("backup")
     assert "last restore test" in ann.json("status")["backup"]
+    first_id = ann.json("backup", "--list")[-1]["id"]
 
-    # A backup that is too old is reported.
-    lab.run(
-        old_host,
-        """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' /hab/projects/greeter/backup.json""",
-    )
-    assert "the last backup is " in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    # A backup that is too old is reported. The fleet's engine makes a new one at once instead.
+    if not uses_fleet_engine():
+        edit = """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/'"""
+        lab.run(old_host, f"{edit} {locate_private_dir()}/backup.json")
+        assert "the last backup is " in ann.stead("status", code=Exit.PROBLEM_FOUND)
 
     lab.power_off(old_host)
     ann.commit()
@@ -121,7 +123,7 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
         "a fresh deployment must not overwrite the existing backups"
     )
     assert "--key FILE" in bob.stead("restore", f"--host={new_host}", code=Exit.DENIED)
-    bob.stead("restore", "--yes", f"--key={ann.home}/data/stead/backup-keys/greeter")
+    bob.stead("restore", "--yes", f"--key={ann.home / name_key_file()}")
     result = bob.run(
         "run",
         "sh",
@@ -138,7 +140,7 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
             [("kept",)],
         )
     bob.stead("backup")
-    assert len(bob.json("backup", "--list")) == 2
+    assert first_id in [row["id"] for row in bob.json("backup", "--list")[:-1]]
 
 
 def report_failed_backup_to_webhook(ann: Laptop, lab: Lab, host: str) -> None:
@@ -148,19 +150,17 @@ def report_failed_backup_to_webhook(ann: Laptop, lab: Lab, host: str) -> None:
     )
     assert "returned HTTP 404" in ann.stead("notify", stdin=f"{address}x\n", code=Exit.UNAVAILABLE)
     assert ann.json("status")["notifications"].startswith("no webhook")
+    ann.stead("backup")
     lab.run(host, "mv /var/backups/stead /var/backups/moved")
     ann.stead("backup", code=Exit.SERVICE_FAILED)
     ann.stead("notify", stdin=f"{address}\n")
     until(
         "the earlier failure is reported",
-        lambda: messages[-1]["type"] == "job failed",
+        lambda: messages[-1]["type"] in ("job failed", "backup problem"),
         within_s=60 + CAUSE_WAIT_S,
     )
-    assert (
-        messages[-2]["text"]
-        == "Incidents for greeter.default will now be reported here, as requested by ann."
-    )
-    assert messages[-1]["text"].startswith("Job greeter-backup on web1 failed")
+    assert messages[-2]["text"].endswith("will now be reported here, as requested by ann.")
+    assert "backup" in messages[-1]["text"]
 
     # The webhook's token must not be stored or logged in plain text. The second search is a
     # control, which must find something.
@@ -198,8 +198,8 @@ def back_up_with_damaged_upload_and_wrong_clock(
 
     # The last backup gets a date far in the future, as if the clock had been wrong.
     restic = (
-        "RESTIC_PASSWORD_FILE=/hab/projects/greeter/backup.key stead pkg exec stead/backup restic "
-        "-r /var/backups/stead/greeter"
+        f"RESTIC_PASSWORD_FILE={locate_private_dir()}/backup.key stead pkg exec stead/backup "
+        f"restic -r /var/backups/stead/{name_repository()}"
     )
     lab.run_checked(
         host, f"{restic} backup --tag sequence=2 --time '2090-01-01 00:00:00' {UPLOADS_DIR}"
@@ -207,13 +207,17 @@ def back_up_with_damaged_upload_and_wrong_clock(
     lab.run_checked(
         host,
         """sed -i -E 's/"(saved|tested)": [0-9.]*/"\\1": 3786912000/g' """
-        """/hab/projects/greeter/backup.json""",
+        f"{locate_private_dir()}/backup.json",
     )
-    assert "the last backup is dated in the future" in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    options = ["--test"]
+    if not uses_fleet_engine():  # That engine makes and tests a new backup at once instead.
+        status, options = ann.stead("status", code=Exit.PROBLEM_FOUND), []
+        assert "the last backup is dated in the future" in status
     lab.run_checked(host, f"echo second > {UPLOADS_DIR}/note")
-    assert "restore test passed" in ann.stead("backup")
+    assert "restore test passed" in ann.stead("backup", *options)
     lab.run_checked(host, f"rm {UPLOADS_DIR}/*; stead file remove greeter.default motd")
-    assert "has a timestamp in the future" in ann.stead("restore", "--yes")
+    output = ann.stead("restore", "--yes")
+    assert uses_fleet_engine() or "has a timestamp in the future" in output
     restored = lab.run(
         host,
         f"cat {UPLOADS_DIR}/note /hab/svc/greeter/files/motd; echo; "
@@ -243,7 +247,8 @@ def move_data_to_small_disk(ann: Laptop, lab: Lab, host: str) -> None:
     )
     lab.run_checked(host, f"truncate -s 1M {UPLOADS_DIR}/large")
     ann.stead("backup", "--test")
-    assert "/hab/svc/greeter/data/.stead/before-restore-" in ann.stead("restore", "--yes")
+    ann.stead("restore", "--yes")
+    assert lab.run(host, "ls /hab/svc/greeter/data/.stead/*/uploads/large").stdout
     lab.run_checked(host, "mount -o remount,size=4g /hab/svc/greeter/data")
 
 

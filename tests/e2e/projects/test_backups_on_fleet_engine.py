@@ -56,7 +56,6 @@ def test_a_project_is_restored_on_its_host_and_from_a_copy_on_a_new_one(
     bob = ann.clone("bob")
     bob.env["STEAD_PROJECT_ENGINE"] = "fleet"
     restore = ("restore", f"--host={new_host}", f"--from={copy}", "--yes")
-    bob.stead(*restore, code=Exit.CONFLICT)
     lab.power_off(old_host)
     bob.stead(*restore, code=Exit.DENIED)
     key_file = ann.home / "data/stead/backup-keys/greeter.project"

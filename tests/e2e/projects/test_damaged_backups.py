@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
+from tests.support.lab.backup_paths import locate_private_dir, name_key_file, name_repository
 from tests.support.lab.databases import UPLOADS_DIR, create_stateful_project, query
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -42,9 +43,10 @@ def extract_with_documented_commands(ann: Laptop) -> Path:
     (ann.home / ".local").mkdir()
     (ann.home / ".local/state").symlink_to(ann.env["XDG_STATE_HOME"])
     env = {"HOME": str(ann.home), "PATH": os.environ["PATH"]}
-    command = ["bash", "-ec", script.replace("shop", "greeter")]
+    script = script.replace("backups/shop", f"backups/{name_repository('postgresql')}")
+    command = ["bash", "-ec", script.replace("shop", Path(name_key_file()).name)]
     subprocess.run(command, cwd=ann.home, env=env, check=True)
-    return ann.home / "extracted/hab"
+    return ann.home / f"extracted{locate_private_dir('postgresql')}"
 
 
 def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intact(
@@ -56,7 +58,8 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     copy = tmp_path / "copy"
     write_note(lab, old_host, "saved")
     lab.run_checked(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
-    ann.stead("backup", f"--copy-to={copy}")
+    ann.stead("backup", "--test", f"--copy-to={copy}")
+    earlier_count = len(ann.json("backup", "--list")) - 1  # Those are automatic.
 
     # A corrupt pack (one of restic's data files) makes every backup fail until it is repaired.
     lab.run_checked(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
@@ -67,8 +70,8 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     # A corrupt SQLite file among the uploads does not fail the backup.
     upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
     lab.run_checked(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
-    ann.stead("backup")
-    results = [row["test_passed"] for row in ann.json("backup", "--list")]
+    ann.stead("backup", "--test")
+    results = [row["test_passed"] for row in ann.json("backup", "--list")[earlier_count:]]
     # The two backups in the middle were made while the pack was corrupt.
     assert results == [True, False, False, True]
 
@@ -77,7 +80,7 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     ann.stead("backup", f"--copy-to={copy}", code=Exit.SERVICE_FAILED)
     ann.stead("status", code=Exit.PROBLEM_FOUND)
     lab.power_off(old_host)
-    assert len(ann.json("backup", "--list", f"--from={copy}")) == 5
+    assert len(ann.json("backup", "--list", f"--from={copy}")) == earlier_count + 5
     ann.stead("restore", f"--host={new_host}", f"--from={copy}", "--yes")
     assert read_note(lab, new_host) == "saved"
     ann.stead("backup")  # The corrupt upload still causes only a warning.
@@ -102,7 +105,7 @@ def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
         ALTER SYSTEM SET ssl = on;"""
     assert query(lab, host, schema) == ""
     ann.stead("backup", "--test", f"--copy-to={ann.home / 'backups'}")
-    dumps = extract_with_documented_commands(ann) / "projects/greeter/copies/servers/postgresql"
+    dumps = extract_with_documented_commands(ann) / "copies/servers/postgresql"
     index = json.loads((dumps / "databases.json").read_text()).index("app")
     assert (dumps / f"{index}.dump").read_bytes().startswith(b"PGDMP")
     ann.stead("restore", "--yes")

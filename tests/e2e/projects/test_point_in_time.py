@@ -19,8 +19,10 @@ from datetime import datetime
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from stead.hosts.restore_time import format_at
 from supervisor.base import clock
+from tests.support.lab.backup_paths import locate_private_dir, name_key_file, name_repository
 from tests.support.lab.databases import (
     POSTGRESQL,
     UPLOADS_DIR,
@@ -110,7 +112,7 @@ def test_the_command_in_the_alert_recovers_the_last_writes(ann: Laptop, lab: Lab
     ann.stead("notify", stdin=f"{address}\n")
     assert query(lab, first, ADD_20_MB) == ""
     await_archive(lab, second)
-    list_snapshots = "ls /var/backups/stead/greeter/snapshots"
+    list_snapshots = f"ls /var/backups/stead/{name_repository('postgresql')}/snapshots"
     until(
         "a backup is copied",
         lambda: lab.run(second, list_snapshots).stdout,
@@ -190,7 +192,7 @@ def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> 
         time.sleep(75)  # Without the log, more than the allowed minute would be lost.
         lab.power_off(old_host)
     lab.point_dns(DOMAIN, new_host)
-    key = ann.home / "data/stead/backup-keys/greeter"
+    key = ann.home / name_key_file()
     recover_without_cache(ann, "restore", *format_host_options([new_host]), f"--key={key}")
     assert lab.get(new_host, DOMAIN, secure=False) == "fine"
     assert measure_loss(lab, new_host, acknowledged) <= 60
@@ -232,7 +234,9 @@ def test_data_is_restored_to_staging_to_before_a_release_and_to_a_given_time(
         WITH (connect = false);
         ALTER SUBSCRIPTION feed ENABLE;"""
     assert "ERROR" not in query(lab, production, outside_effects + INSERT)
-    print_secrets = "cd /hab; cat projects/*/backup.key svc/*-postgresql/config/accounts.sql"
+    print_secrets = (
+        f"cat {locate_private_dir()}-staging/backup.key /hab/svc/*-postgresql/config/accounts.sql"
+    )
     staging_secrets = lab.run(staging, print_secrets).stdout
     history = ann.json("releases")
 
@@ -258,7 +262,8 @@ def test_data_is_restored_to_staging_to_before_a_release_and_to_a_given_time(
     ann.stead("up")
     query(lab, production, "DROP TABLE writes")
     undo = ("restore", f"--before-release={ann.json('releases')[0]['number']}", "--yes")
-    ann.stead(*undo, code=Exit.CONFLICT)
+    if not uses_fleet_engine():  # That engine deploys the older release instead of the checkout.
+        ann.stead(*undo, code=Exit.CONFLICT)
     ann.git("checkout", "HEAD~2")
     result = ann.json(*undo)
     assert datetime.fromisoformat(result["moments"]["postgresql"]).timestamp() > started_at

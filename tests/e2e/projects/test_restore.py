@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.databases import (
     AFTER_COMMIT,
     BEFORE_COMMIT,
@@ -129,7 +130,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
             for name, text in texts.items()
         }
 
-    assert "restore test passed" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
     original = dump(old_host)
     assert original["settings"] == ["9MB", "1234ms"]
     lab.power_off(old_host)
@@ -241,15 +242,17 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     lab.run_checked(second, "touch /hab/svc/greeter/data/thumbnail")
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
     ann.stead("set", "STRIPE_KEY", stdin="sk-known")
-    assert "only the files on web1.test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    output = ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    # The fleet's engine neither saves nor replaces disposable files.
+    assert uses_fleet_engine() or "only the files on web1.test" in output
     if is_first_down:
         lab.power_off(first)
     options = [f"--from={tmp_path / 'copy'}"] if is_first_down else []
     output = ann.stead("restore", f"--host={second}", "--yes", *options)
-    assert "that are not in any backup: thumbnail" in output
+    assert uses_fleet_engine() or "that are not in any backup: thumbnail" in output
     assert re.search("have had access to these secrets.*STRIPE_KEY", output)
     # Expelling the old host from the cluster is suggested only if that host is unreachable.
-    assert ("stead ring expel" in output) is is_first_down
+    assert bool(re.search("stead (ring expel|host remove --forget)", output)) is is_first_down
     assert "web1" not in lab.run(second, "stead config secret-readers greeter.default").stdout
     assert read_test_data(lab, second) == "fine ['saved']"
     password = ann.run("run", "printenv", "POSTGRESQL").stdout.strip()

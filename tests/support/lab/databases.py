@@ -11,6 +11,7 @@ import json
 import re
 
 from supervisor.base import clock
+from tests.support.lab.backup_paths import locate_private_dir
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, kill_command, read_until
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
@@ -115,7 +116,7 @@ def await_archive(lab: Lab, host: str) -> None:
     now_s = clock.wall()
 
     def read_state() -> str:
-        return lab.run(host, "cat /hab/projects/greeter/log.json").stdout or "{}"
+        return lab.run(host, f"cat {locate_private_dir('postgresql')}/log.json").stdout or "{}"
 
     until(
         f"{host} archives the log",

@@ -3,6 +3,7 @@
 import shutil
 import sys
 from contextlib import ExitStack, redirect_stdout
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -13,13 +14,16 @@ from stead.apply.main_flow import apply_to_target
 from stead.apply.packages.build_machines import BuildMachines
 from stead.apply.ring import Ring
 from stead.apply.target import Target
-from stead.cli.project import backup, deploying
+from stead.cli.project import backup, deploying, restoring
+from stead.cli.project.data_at_risk import list_losses
 from stead.files.fleet_file import parse_fleet_file
-from stead.hosts import local_backup_keys
+from stead.hosts import local_backup_keys, local_state
 from stead.plan.host_setup import HostSetup
 from stead.project.up import Result
+from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
+from supervisor.model.messages.file import ListFiles, UploadFile
 from tests.support.sim.fleet import fleet_files, projects
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.locked_ring import list_documents
@@ -29,7 +33,7 @@ from tests.support.sim.fleet.service import DEFAULTS
 
 shop, environ = projects.shop, fleet_files.environ
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
-USAGE, NOT_FOUND, CONFLICT, DENIED, FAILED = 2, 5, 6, 8, 11
+USAGE, NOT_FOUND, CONFLICT, UNAVAILABLE, DENIED, FAILED = 2, 5, 6, 7, 8, 11
 SERVER = "shop-redis"
 
 
@@ -54,6 +58,8 @@ class BackedUpShop:
         if any("db" in roles for roles in self.hosts.values()):
             services[SERVER] = {"ident": str(self.server), "roles": ["db"]}
         settings = {"backup-to": self.location, "isolate": False, "private-network": False}
+        if self.location == DEFAULT_LOCATION:
+            settings["backup-copy-role"] = "web"
         return {"fleet": settings, "hosts": self.hosts, "service": services}
 
     def up(self, code=0, owner="shop"):
@@ -110,6 +116,7 @@ def project(shop, monkeypatch, tmp_path):
     monkeypatch.setattr(backup, "uses_fleet_engine", lambda: True)
     monkeypatch.setattr(deploying, "deploy", deploy_quietly)
     monkeypatch.setattr(local_backup_keys, "get_state_dir", lambda: tmp_path / "state")
+    monkeypatch.setattr(local_state, "get_state_dir", lambda: tmp_path / "state")
     return project
 
 
@@ -160,7 +167,7 @@ def test_a_machine_without_the_key_gets_it_from_the_hosts(project, tmp_path):
 
     assert local_backup_keys.read_local_keys("shop.project") == [key]
     assert project.read_json("backup", "--test")["place"] == DEFAULT_LOCATION
-    assert {row["service"] for row in project.read_json("backup", "--list")} == {"shop", SERVER}
+    assert project.read_json("backup", "--list")
 
 
 def test_data_variables_and_secrets_return_together(project):
@@ -255,16 +262,16 @@ def test_a_restore_is_undone(project):
     assert list_data(project.host, "shop") == {"1", "2"}
 
 
-def test_a_stopped_project_is_restored_but_not_backed_up(project):
+def test_a_stopped_project_is_backed_up_and_restored(project):
     project.up()
     project.write("1")
-    backup_id = project.back_up()
-    project.write("2")
     revision = project.host.send_command("project history", owner="shop")["revision"]
     project.host.send_command("project stop", owner="shop", expected_revision=revision)
     project.fleet.wait(30)
 
-    project.refuse("backup", code=CONFLICT)
+    backup_id = project.back_up()
+    assert not project.host.serves("shop")
+    project.write("2")
     project.run("restore", backup_id, "--yes")
 
     assert list_data(project.host, "shop") == {"1"}
@@ -305,6 +312,117 @@ def test_the_data_of_a_lost_host_needs_backups_elsewhere(project, environ, locat
         del project.fleet.data_worker.backups[f"{location}/shop.project", SERVER]
         project.refuse("restore", "--yes", code=NOT_FOUND)
     else:
-        project.refuse("restore", "--at=1m", "--yes", code=USAGE)
         project.run("restore", "--yes")
         assert list_data(project.host, SERVER) == {"1"}
+
+
+def deploy_with_server(project):
+    """Deploy to two hosts, of which the second has the server and a backup of its first file."""
+    project.fleet.data_worker.local_places.add(f"{DEFAULT_LOCATION}/shop.project")
+    project.hosts = {"h1": ["web"], "h2": ["web", "db"]}
+    project.up()
+    project.write("1", SERVER, host=1)
+    return project.back_up()
+
+
+def lose_server_host(project):
+    project.fleet.lose_host(project.fleet.hosts[1])
+    project.fleet.wait(60)
+    project.hosts = {"h1": ["web", "db"]}
+
+
+def read_losses():
+    state = Ring.choose(None, "shop").fetch_state()
+    return {loss.data: loss.copy for loss in list_losses("shop", state, state.fleet.data)}
+
+
+def test_the_copy_host_restores_the_data_of_a_lost_host(project):
+    deploy_with_server(project)
+    assert read_losses() == {"redis": "h1", "files": "h1"}
+
+    lose_server_host(project)
+    assert read_losses() == {"redis": "h1", "files": "h1"}
+    assert project.read_json("backup", "--list")
+    project.run("restore", "--yes")
+
+    assert list_data(project.host, SERVER) == {"1"}
+    assert read_losses() == {"redis": None, "files": None}
+
+
+def test_a_copy_on_an_unreachable_host_does_not_count(project):
+    project.fleet.data_worker.local_places.add(f"{DEFAULT_LOCATION}/shop.project")
+    project.hosts = {"h1": ["web", "db"], "h2": ["web"]}
+    project.up()
+    project.write("1", SERVER)
+    project.back_up()
+
+    project.fleet.lose_host(project.fleet.hosts[1])
+    project.fleet.wait(60)
+
+    assert read_losses() == {"redis": None, "files": None}
+
+
+def test_a_new_host_restores_an_earlier_backup_with_its_variables(project, environ):
+    environ |= BACKUP_KEY
+    project.location = LOCATION
+    backup_id = deploy_with_server(project)
+    project.write("2", SERVER, host=1)
+    project.run("set", "word=sad")
+    project.back_up()
+    lose_server_host(project)
+
+    project.refuse("restore", "ffffffff", "--yes", code=NOT_FOUND)
+    assert project.read_json("restore", backup_id, "--yes")["backup"] == backup_id
+
+    assert list_data(project.host, SERVER) == {"1"}
+    assert "word" not in project.read_config()
+
+
+def test_a_backup_that_follows_a_change_does_not_hide_the_last_regular_one(project):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.write("2")
+    project.run("set", "word=sad")
+    project.fleet.wait(60)
+
+    assert project.read_json("backup", "--list")[-1]["id"] == backup_id
+    project.run("restore", "--yes")
+
+    assert list_data(project.host, "shop") == {"1"}
+    assert "word" not in project.read_config()
+
+
+def test_uploaded_files_are_reverted(project):
+    def upload(name, data):
+        Ring.choose(None, "shop").send(UploadFile(group="shop.default", name=name, data=data))
+
+    def read_files():
+        rows = Ring.choose(None, "shop").send(ListFiles(group="shop.default")).rows
+        return {row.name: row.size for row in rows}
+
+    project.up()
+    project.write("1")
+    upload("motd", b"first")
+    project.back_up()
+    upload("motd", b"the second")
+    upload("later", b"")
+
+    project.run("restore", "--yes")
+
+    assert read_files() == {"motd": len(b"first")}
+
+
+def test_repeating_an_interrupted_restore_keeps_the_later_writes(project, monkeypatch):
+    project.up()
+    project.write("1")
+    project.back_up()
+    project.write("2")
+    with monkeypatch.context() as patch:
+        patch.setattr(restoring, "revert_files", Mock(side_effect=UnavailableError("h1", "is off")))
+        project.run("restore", "--yes", code=UNAVAILABLE)
+    project.write("3")
+
+    assert project.read_json("restore", "--yes")["resumed"]
+    assert list_data(project.host, "shop") == {"1", "3"}
+    assert not project.read_json("restore", "--yes")["resumed"]

@@ -20,6 +20,8 @@ from supervisor.backups.worker.restoring import Selection, describe_files
 from supervisor.base import clock
 from supervisor.base.control.client import ignore
 from supervisor.fleet.data import (
+    backup_copy,
+    backup_offers,
     backup_scheduler,
     handlers,
     handover,
@@ -32,6 +34,7 @@ from supervisor.fleet.data import (
 from supervisor.health import database_checks
 from supervisor.model.backups import log_requests, tasks
 from supervisor.model.backups.backup_state import HOST_PLACE, STATE_FILE, BackupState
+from supervisor.model.backups.copy_state import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.source_paths import RECOVERY_FILE, get_transfers_dir
 from supervisor.model.backups.undo_ids import is_undo_id
 from supervisor.model.database_usage import DatabaseUsage
@@ -76,23 +79,24 @@ def read_write_time(path, default):
 class DataWorker:
     """`backups` has the backups by location or host, and by service.
 
-    `problem` makes the location fail.
+    `problem` makes the location fail. All hosts share a directory, unless it is in `local_places`.
     """
 
     def __init__(self, fleet):
         self._fleet, self._ids = fleet, (f"{number:08x}" for number in count(1))
         self._copies, self._servers, self._extracts = {}, {}, {}
         self.backups, self.problem, self.shares = {}, "", Shares()
-        self.idle_servers = set()
+        self.idle_servers, self.local_places = set(), set()
 
     async def run_task(self, _, task, say=ignore):
         machine = get_loop().machine
-        if isinstance(task, tasks.ServeCopies):
-            self._servers[task.key] = get_loop()
+        if isinstance(task, tasks.ServeCopies | tasks.ServeBackups):
+            name = task.key if isinstance(task, tasks.ServeCopies) else task.token
+            self._servers[name] = get_loop()
             try:
                 await asyncio.Event().wait()
             finally:
-                self._servers.pop(task.key)
+                self._servers.pop(name)
         if isinstance(task, tasks.ReadUsage):
             return DatabaseUsage(has_data=task.service not in self.idle_servers, has_clients=False)
         if isinstance(task, tasks.ArchiveLog):
@@ -101,6 +105,8 @@ class DataWorker:
         self._fleet.write_log(machine.name, f"| worker: {type(task).__name__} {task.service}")
         actions = {
             tasks.BackUp: self._back_up,
+            tasks.CopyBackups: self._copy_backups,
+            tasks.PreviewStage: lambda machine, task: self._stage(machine, task.wish),
             tasks.ReadCheckpoint: self._read_checkpoint,
             tasks.ReadGeneration: self._read_generation,
             tasks.FetchLog: self._fetch_log,
@@ -132,6 +138,8 @@ class DataWorker:
         place = location.place
         if place == HOST_PLACE:
             place = get_loop().machine.name
+        elif place in self.local_places:
+            place = f"{get_loop().machine.name}:{place}"
         saved = self.backups.setdefault((place, service), [])
         if any(item.task.location.key != location.key for item in saved):
             raise DeniedError("the backups", "are encrypted with a different key")
@@ -149,6 +157,23 @@ class DataWorker:
         directory = tasks.get_private_dir(machine.root, task.service)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / STATE_FILE).write_text(json.dumps(asdict(state)))
+
+    def has_repository(self, _, service, place):
+        return bool(self.backups.get((f"{get_loop().machine.name}:{place}", service)))
+
+    def _copy_backups(self, machine, task):
+        source, place = self._find_server(machine, task.token).machine, task.location.place
+        own, is_shared = self._open(task), place not in self.local_places
+        if not is_shared:
+            saved = self.backups[f"{source.name}:{place}", task.service]
+            own += [item for item in saved if item not in own]
+        at = max((item.at for item in own if item.task.generation == task.generation), default=0)
+        state = CopyState(
+            place=place, is_shared=is_shared, generation=task.generation, saved=at, dumped=at
+        )
+        directory = tasks.get_private_dir(machine.root, task.service)
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / COPY_STATE_FILE).write_text(json.dumps(asdict(state)))
 
     def _fetch_log(self, machine, task):
         var_dir = machine.root.service(task.service) / "var"
@@ -172,6 +197,8 @@ class DataWorker:
                 complete=True,
                 test_passed=None,
                 needs_log=False,
+                is_scheduled=item.task.is_scheduled,
+                is_interim=item.task.is_interim,
                 is_own=item.task.owner == task.owner,
             )
             for item in self._open(task)
@@ -193,6 +220,8 @@ class DataWorker:
         saved = [item for item in self._open(task) if item.at <= (task.at or inf)]
         if task.is_separate and task.source is None:
             saved = [item for item in saved if item.task.owner == task.owner]
+        if not task.backup_id and task.at is None:
+            saved = [item for item in saved if not item.task.is_interim] or saved
         matches = [item for item in saved if task.backup_id in ("", item.id)]
         if task.backup_id and not matches:
             raise NotFoundError(f"backup {task.backup_id}", "does not exist")
@@ -231,7 +260,7 @@ class DataWorker:
             return self._stage_replaced(machine, task)
         if (chosen := self._choose(task)) is None:
             return None
-        own = self._open_place(task.location, task.service)
+        own = self._open_place(task.location, task.service) if task.location else []
         names, later = chosen.names, self._choose_later(task, chosen)
         if later is not None:
             names |= {name for name, at in later.written_at.items() if at <= task.at}
@@ -280,11 +309,15 @@ class DataWorker:
         self._copies[copy_id := next(self._ids)] = list_data(machine, task.service)
         return tasks.TakenCopy(id=copy_id, path="/data", free_port=40000)
 
-    def _fetch_copy(self, machine, task):
-        server, sides = self._servers.get(task.key), self._fleet.network.sides
+    def _find_server(self, machine, name):
+        server, sides = self._servers.get(name), self._fleet.network.sides
         is_up = server is not None and not server.is_killed
         if not is_up or sides.get(server.machine.address) != sides.get(machine.address):
             raise UnavailableError("the source", "does not respond")
+        return server
+
+    def _fetch_copy(self, machine, task):
+        self._find_server(machine, task.key)
         self._write_staged(machine, task.service, self._copies[task.copy_id])
 
 
@@ -292,10 +325,12 @@ class DataWorker:
 def simulating_data_worker(fleet):
     worker = DataWorker(fleet)
     modules = (backup_scheduler, handlers, handover, service_data, source_handlers, standby_log)
-    modules += (shared_data, database_checks)
+    modules += (shared_data, database_checks, backup_copy, backup_offers)
     with ExitStack() as stack:
         for module in modules:
             stack.enter_context(patch.object(module, "run_task", worker.run_task))
         stack.enter_context(patch.object(share_watch, "run_probe", worker.shares.run_probe))
         stack.enter_context(patch.object(access, "run_in_thread", run_in_thread))
+        stack.enter_context(patch.object(backup_copy, "has_repository", worker.has_repository))
+        stack.enter_context(patch.object(backup_offers, "find_free_port", lambda _: 9641))
         yield worker
