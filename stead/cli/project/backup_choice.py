@@ -29,7 +29,7 @@ def find_backup(
         if row.id.startswith(backup_id) or backup_id.startswith(row.id)
     ]
     subject = f"backup {backup_id[:64]}"
-    if len(matches) > 1:
+    if len({row.id for _, row in matches}) > 1:  # All services have a backup of Stead 0.5.0.
         raise UsageError(subject, "matches several backups", next="pass the whole ID")
     if not matches:
         raise joined(

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup import merge_catalogs
@@ -18,6 +20,7 @@ from stead.cli.fleet.backup_copies import LocalCopy, download
 from stead.cli.fleet.backup_stores import Store, choose_catalog
 from stead.cli.fleet.restoring_host import RestoringHost
 from stead.cli.project.backup_choice import Choice
+from stead.files.backup_and_data_settings import format_location
 from stead.files.fleet_file import FleetFile
 from stead.plan.placement import list_pinned
 from stead.plan.ring_state import RingState
@@ -26,7 +29,11 @@ from steadlib.files import translate_os_errors
 from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.fleet.data.source_messages import AdoptTransfer, ExportRepository
 from supervisor.model.backups.moments import LATEST
-from supervisor.model.backups.source_paths import TRANSFERRED_REPOSITORY, is_on_hosts
+from supervisor.model.backups.source_paths import (
+    TRANSFERRED_REPOSITORY,
+    is_on_hosts,
+    name_combined_repository,
+)
 from supervisor.model.backups.tasks import BackupSource, Catalog
 
 
@@ -81,7 +88,7 @@ class BackupGathering:
                 target = directory / (TRANSFERRED_REPOSITORY + LOG_SUFFIX)
                 download(self._ring, store.host, request, target)
             transfer = RestoringHost(self._ring, host, self._cleanup).receive_directory(directory)
-        self._adopt(source.service, host, transfer, source.key)
+        self._adopt(source, host, transfer)
 
     def upload(self, copy: LocalCopy, host: str) -> None:
         """Give a host the backups in a local copy, unless it has them all."""
@@ -93,9 +100,15 @@ class BackupGathering:
         receiver = RestoringHost(self._ring, host, self._cleanup)
         transfer = receiver.receive_repository(copy.path)
         store = receiver.read(BackupSource(service=service, transfer=transfer), keys)
-        self._adopt(service, host, transfer, store.source.key)
+        target = replace(store.source, place=self._place)
+        if copy.is_combined:
+            name = name_combined_repository(self._backup_name)
+            target = replace(target, service=name, place=format_location(self._place))
+        self._adopt(target, host, transfer)
 
-    def _adopt(self, service: str, host: str, transfer: str, key: str) -> None:
-        request = AdoptTransfer(transfer=transfer, service=service, place=self._place, key=key)
+    def _adopt(self, target: BackupSource, host: str, transfer: str) -> None:
+        request = AdoptTransfer(
+            transfer=transfer, service=target.service, place=target.place, key=target.key
+        )
         self._ring.send_to(host, request)
-        self._stores.pop(service, None)
+        self._stores.pop(target.service, None)

@@ -42,6 +42,8 @@ def choose_companion_id(row: BackupRow, catalog: Catalog) -> str:
     companion = find_companion(row, catalog)
     if companion is None:
         return ""
+    if companion.id == row.id:  # Stead 0.5.0 has made it of all services.
+        return row.id
     is_in_log = any(since <= row.at <= until for since, until in catalog.log_ranges)
     # The log is more exact, but only a dump has the unlogged tables.
     return "" if is_in_log and not _is_same_run(row, companion) else companion.id

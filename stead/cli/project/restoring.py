@@ -160,7 +160,7 @@ def _translating_errors(project: Project) -> Iterator[None]:
         if not error.data.get("is_incomplete"):
             raise
         advice = "choose another backup, or add --partial"
-        raise ServiceError(error.subject, error.cause, next=advice) from None
+        raise ServiceError(error.thing, error.cause, next=advice) from None
     except UsageError as error:
         if not error.data.get("lacks_backup_key"):
             raise

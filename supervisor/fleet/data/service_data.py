@@ -605,14 +605,16 @@ class ServiceData:
         self._wake()
 
     async def _restore_newest(self, view: RingView, seen: Situation) -> None:
-        task = replace(self._build_stage(view, seen.kind), at=inf)
+        reports = view.read_all_reports(self._name).values()
+        has_backups = any(item.backup and item.backup.state.saved for item in reports)
+        task = replace(self._build_stage(view, seen.kind), at=inf, has_own_backups=has_backups)
         known, choice = seen.known, view.records.get(self._name).recovery
         if choice is not None and choice.generation != (known or FIRST_GENERATION).number:
             choice = None
         if choice is not None:
             task = replace(task, allows_differences=choice.allows_differences)
         if choice is not None and (choice.backup_id or choice.at is not None):
-            task = replace(task, backup_id=choice.backup_id, at=choice.at)
+            task = replace(task, backup_id=choice.backup_id, at=choice.at, has_own_backups=False)
         elif known is not None and (source := find_kept_source(view)) is not None:
             # If the last restore has no backup yet, the newest one would undo that restore.
             newest = await self._stage(view, replace(task, dry_run=True), ignore)

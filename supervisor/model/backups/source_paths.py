@@ -13,6 +13,7 @@ from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.backup_state import HOST_PLACE, HOST_REPOSITORY
 from supervisor.model.backups.tasks import BackupSource, get_private_dir
 
+PROJECT_SUFFIX: Final = ".project"  # That of the directory with a project's repositories.
 TRANSFERRED_REPOSITORY: Final = "repository"
 # The part of the log that an extract has, under the IDs of its copies.
 RECOVERY_FILE: Final = "recovery.json"
@@ -22,6 +23,12 @@ REPOSITORY_PARTS: Final = ("config", "keys", "snapshots", "index", "data")
 
 def get_transfers_dir(root: Root) -> Path:
     return get_private_dir(root, ".transfers")  # No service can have this name.
+
+
+def name_combined_repository(directory: str) -> str:
+    """Return the name of the backups that Stead 0.5.0 has made beside a project's, or ""."""
+    is_of_project = directory.endswith(PROJECT_SUFFIX)
+    return directory.removesuffix(PROJECT_SUFFIX).replace(".", "-") if is_of_project else ""
 
 
 def is_on_hosts(place: str) -> bool:

@@ -225,6 +225,7 @@ class BackupRow(Struct, frozen=True, kw_only=True):
     is_scheduled: bool = False
     is_interim: bool = False
     is_own: bool = False  # Whether it is a backup of the responding host's copy of the data.
+    is_combined: bool = False  # Whether Stead 0.5.0 has made it of a whole project.
 
 
 class Catalog(Struct, frozen=True, kw_only=True):
@@ -316,6 +317,7 @@ class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     dry_run: bool = False
     login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
     source: BackupSource | None = None  # The data comes from there, instead of the location.
+    has_own_backups: bool = False  # Whether those from before a project's conversion are outdated.
 
 
 class PreviewStage(Task[RestorePoint | None], frozen=True, kw_only=True):
