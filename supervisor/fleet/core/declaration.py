@@ -266,9 +266,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
-    former_projects: tuple[
-        str, ...
-    ] = ()  # The owners whose services the fleet file has taken over.
+    former_projects: tuple[str, ...] = ()  # The owners that the fleet file has taken over.
     # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
     unstopped_hosts: tuple[str, ...] = ()
 
