@@ -22,6 +22,7 @@ from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
+from stead.cli.project import unfinished_restore
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed
 from stead.cli.project.first_starts import watch_first_starts
@@ -29,6 +30,7 @@ from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.leaving_data import accept_missing_data
+from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
@@ -110,7 +112,10 @@ def deploy(
             options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
-            binds = tuple(preview_package(checkout.path).binds)
+            package = preview_package(checkout.path)
+            binds = tuple(package.binds)
+            if not force:
+                refuse_overridden_variables(project, state, package.connections or ())
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:
@@ -139,6 +144,8 @@ def deploy(
         checkout.save()
         watch_first_starts(project, connections, target.ring, state)
         change.finish(state)
+        if adjust is None:
+            unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))
 

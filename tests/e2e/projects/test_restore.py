@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.databases import (
     AFTER_COMMIT,
     BEFORE_COMMIT,
@@ -129,7 +130,7 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
             for name, text in texts.items()
         }
 
-    assert "restore test passed" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
     original = dump(old_host)
     assert original["settings"] == ["9MB", "1234ms"]
     lab.power_off(old_host)
@@ -241,25 +242,28 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     lab.run_checked(second, "touch /hab/svc/greeter/data/thumbnail")
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
     ann.stead("set", "STRIPE_KEY", stdin="sk-known")
-    assert "only the files on web1.test" in ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    output = ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
+    # The fleet's engine neither saves nor replaces disposable files.
+    assert uses_fleet_engine() or "only the files on web1.test" in output
     if is_first_down:
         lab.power_off(first)
     options = [f"--from={tmp_path / 'copy'}"] if is_first_down else []
     output = ann.stead("restore", f"--host={second}", "--yes", *options)
-    assert "that are not in any backup: thumbnail" in output
-    assert re.search("have had access to these secrets.*STRIPE_KEY", output)
-    # Expelling the old host from the cluster is suggested only if that host is unreachable.
-    assert ("stead ring expel" in output) is is_first_down
+    assert uses_fleet_engine() or "that are not in any backup: thumbnail" in output
+    # Only an unreachable host keeps its secrets, and may have to be stopped later.
+    assert bool(re.search("keeps these secrets.*STRIPE_KEY", output)) is is_first_down
+    assert ("stead host remove --forget" in output) is is_first_down
     assert "web1" not in lab.run(second, "stead config secret-readers greeter.default").stdout
     assert read_test_data(lab, second) == "fine ['saved']"
     password = ann.run("run", "printenv", "POSTGRESQL").stdout.strip()
     login = f"PGPASSWORD={password} stead pkg exec greeter/postgresql psql -XAt -h 127.0.0.1 -U app"
     assert lab.run(second, login, "SELECT text FROM notes").stdout == "saved\n"
     if is_first_down:
-        assert f"stead host remove --forget {first}" in ann.stead("status", code=Exit.PROBLEM_FOUND)
         lab.power_on(first)
+        lab.run(first, "stead sup status --wait 90")
+        assert first in ann.stead("status", code=Exit.PROBLEM_FOUND)
         ann.stead("up", "--yes")
-        assert lab.run(first, "systemctl is-enabled stead").stdout == "disabled\n"
+        assert lab.run(first, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
         assert read_test_data(lab, second) == "fine ['saved']"
     assert ann.json("status")["problems"] == []
 
