@@ -6,6 +6,7 @@ plan/project_handover.py has the rules.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from typing import Final
 
 from stead.apply.ring import Ring
@@ -42,6 +43,21 @@ def fetch_projects(
             if not is_dry_run and not state.fleet.revision:
                 raise build_too_old_error(state.members[member_id].name) from None
     return projects
+
+
+def await_adopted_data(ring: Ring, member_ids: Iterable[str], project: str) -> None:
+    """Wait until the hosts report a project's data, on which the guards of a change depend."""
+    replies = ring.send_to_each(member_ids, InspectProjects())
+    reports = (item for reply in replies for item in reply if item.service == project)
+    waiting = {name for report in reports for name in report.services_with_files}
+    for _ in poll_until(time.monotonic() + DETECTION_WAIT_S, POLL_S):
+        state = ring.send(GetFleet())
+        waiting -= {name for name, data in state.declaration.data.items() if data.is_disposable}
+        waiting -= {item.service for item in state.data if item.has_data}
+        if not waiting:
+            return
+    subject = f"the data of {summarize_names(sorted(waiting))}"
+    raise UnavailableError(subject, "is not reported by its host yet", next="repeat the command")
 
 
 def end_project_backups(ring: Ring, step: EndProjectBackups) -> None:

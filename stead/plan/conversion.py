@@ -80,11 +80,14 @@ class Conversion:
         members = (member for member in self.record.hosts.values() if not member.departed)
         self._entries = {item.member_id: Login.parse(item.login).to_entry() for item in members}
         self._reports = {key: item for key, item in reports.items() if key in self._entries}
+        data_host = self.record.hosts.get(self.record.data_host)
+        is_lost = data_host is not None and data_host.member_id not in self._reports
+        self._lost_data_host = data_host if is_lost else None
         self._has_generated_url = any(item.has_generated_url for item in self._reports.values())
 
     # --- Refusals
 
-    def check(self, *, may_lose_data: bool) -> None:
+    def check(self, *, is_restore: bool, may_leave_data: bool) -> None:
         """Raise an error if the project cannot be converted without a loss."""
         record, up = self.record, format_command(self._fleet.owner, "up")
         if command := record.unfinished_restore or record.restoring:
@@ -95,8 +98,10 @@ class Conversion:
                 cause = f"still runs {self._application}, and is needed to convert it"
                 advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
                 raise ConflictError(entry, cause, next=advice)
-        data_host = record.hosts.get(record.data_host)
-        if data_host and data_host.member_id not in self._reports and not may_lose_data:
+        if is_restore and self._lost_data_host is None:  # The hosts need the new backups first.
+            advice = f"run {up}, which converts it even if it is unhealthy, and restore afterwards"
+            raise ConflictError(self._application, "was deployed by Stead 0.5.0", next=advice)
+        if (data_host := self._lost_data_host) and not (is_restore or may_leave_data):
             restore = format_command(self._fleet.owner, "restore")
             raise UnavailableError(
                 data_host.login,
@@ -120,7 +125,27 @@ class Conversion:
                         f"has other settings on {self._entries[member_id]} than on another host",
                         next="compare them with stead --on HOST export, and make them equal",
                     )
+        return specs | self._build_lost_specs(specs)
+
+    def _build_lost_specs(self, loaded: Mapping[str, ServiceSpec]) -> dict[str, ServiceSpec]:
+        """Return the servers of a lost data host, so that no later command starts them empty."""
+        is_isolated, specs = self._is_isolated(loaded), {}
+        for kind in BACKING_SERVICES if self._lost_data_host else ():
+            name = f"{self._application}-{kind}"
+            facts = self._state.get_group(f"{name}.default")
+            if name not in loaded and (facts.members or kind in self.record.servers):
+                ident = self.record.servers.get(kind) or f"{self._fleet.origin}/{kind}"
+                specs[name] = ServiceSpec(ident=Ident.parse(ident), name=name, isolate=is_isolated)
         return specs
+
+    def _is_isolated(self, specs: Mapping[str, ServiceSpec]) -> bool:
+        if self._application in specs:
+            return specs[self._application].isolate
+        return ISOLATE_OPTION in self.record.options
+
+    def _list_lost_servers(self) -> list[str]:
+        loaded = {name for report in self._reports.values() for name in report.specs}
+        return sorted(self.list_specs().keys() - loaded)
 
     def list_releases(self) -> list[str]:
         """Return the releases that run, and then the earlier ones, newest first."""
@@ -133,7 +158,9 @@ class Conversion:
         return get_server_role(kind) if kind in BACKING_SERVICES else WEB_ROLE
 
     def _list_roles(self, member_id: str) -> tuple[str, ...]:
-        loaded = self._reports[member_id].specs if member_id in self._reports else {}
+        loaded = list(self._reports[member_id].specs) if member_id in self._reports else []
+        if self._lost_data_host and self._lost_data_host.member_id == member_id:
+            loaded = self._list_lost_servers()
         return tuple(dict.fromkeys([WEB_ROLE, *map(self._get_role, sorted(loaded))]))
 
     # --- The keys that Stead has derived
@@ -191,7 +218,8 @@ class Conversion:
             name: DeclaredService(spec.render(), (self._get_role(name),))
             for name, spec in sorted(specs.items())
         }
-        departed = (member.member_id for member in record.hosts.values() if member.departed)
+        departed = {item.member_id: item.login for item in record.hosts.values() if item.departed}
+        unstopped = map(Login.parse, (*departed.values(), *record.abandoned))
         declaration = Declaration(
             owner=self._fleet.owner,
             may_skip_turns=True,
@@ -210,15 +238,16 @@ class Conversion:
             config_scopes={f"{name}.default": self._build_scope(name) for name in services},
             reader_roles={f"{name}.default": item.roles for name, item in services.items()},
             former_hosts=tuple(sorted(filter(None, {*departed, *record.hosts_to_expel}))),
+            unstopped_hosts=tuple(sorted(login.to_entry() for login in unstopped)),
+            data={name: DeclaredData(is_on_lost_host=True) for name in self._list_lost_servers()},
         )
         if self._application not in specs:  # `stead down` has unloaded it.
             return declaration
-        return replace(declaration, sites=self._build_sites(), data=self._build_data())
+        data = declaration.data | self._build_data()
+        return replace(declaration, sites=self._build_sites(), data=data)
 
     def _build_protection(self, specs: Mapping[str, ServiceSpec]) -> Protection:
-        is_isolated = all(spec.isolate for spec in specs.values())
-        if self._application not in specs:
-            is_isolated = is_isolated and ISOLATE_OPTION in self.record.options
+        is_isolated = self._is_isolated(specs)
         linked = self._state.get_group(NETWORK_GROUP).members
         return Protection(
             is_default=is_isolated,

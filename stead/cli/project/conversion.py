@@ -16,6 +16,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.apply.packages import converted_servers
 from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.source_hash import read_sources
+from stead.apply.project_backups import await_adopted_data
 from stead.apply.ring import Ring
 from stead.apply.service_adoption import ADOPTION_WAIT_S, align_secrets
 from stead.apply.target import Target
@@ -38,7 +39,7 @@ from supervisor.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
 def convert_if_needed(
-    project: Project, target: Target, state: RingState, *, may_lose_data: bool
+    project: Project, target: Target, state: RingState, *, is_restore: bool, may_leave_data: bool
 ) -> RingState:
     """Give a project its first revision if it has none, and return the ring's state afterwards."""
     if state.fleet.revision or project.service in state.list_foreign_services():
@@ -55,7 +56,7 @@ def convert_if_needed(
         return state
     reports = _fetch_reports(project, target)
     conversion = Conversion(fleet, state, reports)
-    conversion.check(may_lose_data=may_lose_data)
+    conversion.check(is_restore=is_restore, may_leave_data=may_leave_data)
     refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
     records = _record_builds(project, target, conversion, reports)
     declaration = conversion.declare(records, _fetch_needs(ring, conversion, reports))
@@ -70,6 +71,7 @@ def convert_if_needed(
         earlier_entries=pick_newest_report(reports).entries,
     )
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
+    await_adopted_data(ring, list(reports), project.service)
     return ring.fetch_state()
 
 

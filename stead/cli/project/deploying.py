@@ -97,9 +97,14 @@ def deploy(
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
-        may_lose_data = adjust is not None or hosts.may_leave_data
         state = target.ring.fetch_state()
-        state = convert_if_needed(project, target, state, may_lose_data=may_lose_data)
+        state = convert_if_needed(
+            project,
+            target,
+            state,
+            is_restore=command == Command.RESTORE,
+            may_leave_data=hosts.may_leave_data,
+        )
         change.review(state)
         if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.

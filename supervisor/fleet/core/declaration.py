@@ -147,6 +147,7 @@ class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_disposable: bool = False  # `disposable-data`: it needs no backup, and may start empty.
     is_separate: bool = False  # `separate-data`: each host may keep its own, different files.
     share: SharePlace | None = None  # `shared-data`: where all hosts keep the same files.
+    is_on_lost_host: bool = False  # A conversion has found data of which no host can report.
     source: str = ""  # The removed service whose data it takes over.
     upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
     revert_to: int = 0  # The version to which it is converted back if that change fails.

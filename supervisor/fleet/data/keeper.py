@@ -341,9 +341,10 @@ class DataKeeper(HostPart, DataGuard):
                 f"its files on {summarize_names(emptied_on)} are gone, so it will not start again "
                 f"until you restore them, or run stead --on {emptied_on[0]} svc accept-data {name}"
             )
+        has_data = known is not None or view.settings.is_on_lost_host
         return DataStatus(
             service=name,
-            has_data=known is not None and not view.settings.is_disposable,
+            has_data=has_data and not view.settings.is_disposable,
             generation=known.number if known else 0,
             origin=known.origin if known else "",
             is_returned=known is not None and known.is_return,

@@ -208,3 +208,21 @@ def test_a_stopped_project_converts_and_its_earlier_backup_restores_on_a_new_hos
     ann.run("restore", f"--host={spare}", f"--from={ann.home / 'copy'}", "--yes")
     assert lab.get(spare, DOMAIN, secure=False) == "first calm"
     assert query(lab, spare, "TABLE notes") == "first"
+
+
+def test_a_project_whose_data_host_is_lost_before_its_conversion_is_restored(ann, old, lab):
+    host, survivor = lab.boot(2)
+    create_stateful_project(old, "postgresql", has_files=False)
+    old.run("up", *format_host_options([host, survivor]))
+    old.commit()
+    query(lab, host, "SET ROLE app; CREATE TABLE orders AS SELECT 'tea' AS item")
+    old.run("backup")
+    lab.power_off(host)
+    ann.folder = old.folder
+
+    ann.run("up", f"--host={survivor}", "--yes", code=Exit.UNAVAILABLE)
+    assert "greeter-postgresql" not in read_pids(lab, survivor)
+    ann.run("restore", f"--host={survivor}", "--yes")
+    assert query(lab, survivor, "TABLE orders") == "tea"
+    assert "greeter-archiver" not in read_pids(lab, survivor)
+    ann.run("status")
