@@ -45,11 +45,14 @@ def fetch_projects(
     return projects
 
 
-def await_adopted_data(ring: Ring, member_ids: Iterable[str], project: str) -> None:
+def await_adopted_data(
+    ring: Ring, earlier: RingState, member_ids: Iterable[str], project: str
+) -> None:
     """Wait until the hosts report a project's data, on which the guards of a change depend."""
     replies = ring.send_to_each(member_ids, InspectProjects())
     reports = (item for reply in replies for item in reply if item.service == project)
-    waiting = {name for report in reports for name in report.services_with_files}
+    names = {name for report in reports for name in report.services_with_files}
+    waiting = {name for name in names if earlier.get_group(f"{name}.default").serving}
     for _ in poll_until(time.monotonic() + DETECTION_WAIT_S, POLL_S):
         state = ring.send(GetFleet())
         waiting -= {name for name, data in state.declaration.data.items() if data.is_disposable}

@@ -71,7 +71,7 @@ def convert_if_needed(
         earlier_entries=pick_newest_report(reports).entries,
     )
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
-    await_adopted_data(ring, list(reports), project.service)
+    await_adopted_data(ring, state, list(reports), project.service)
     return ring.fetch_state()
 
 

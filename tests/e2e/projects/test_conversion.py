@@ -25,10 +25,12 @@ from tests.support.release_builds import build_released
 from tests.support.released.releases import PREVIOUS
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1500)]
-HASH_BACKUPS = "find /var/backups/stead/greeter /var/backups/stead/greeter.log -type f | sort | xargs cat | sha256sum"
+HASH_BACKUPS = (
+    "cd /var/backups/stead; find greeter greeter.log -type f | sort | xargs sha256sum"
+    @ pytest.fixture
+)
 
 
-@pytest.fixture
 def old(ann, lab):
     """Return Ann's laptop before its upgrade."""
     ann.env[ENGINE_VARIABLE] = "fleet"
