@@ -135,7 +135,9 @@ class Conversion:
             facts = self._state.get_group(f"{name}.default")
             if name not in loaded and (facts.members or kind in self.record.servers):
                 ident = self.record.servers.get(kind) or f"{self._fleet.origin}/{kind}"
-                specs[name] = ServiceSpec(ident=Ident.parse(ident), name=name, isolate=is_isolated)
+                specs[name] = ServiceSpec(
+                    ident=Ident.parse(ident), instance=name, isolate=is_isolated
+                )
         return specs
 
     def _is_isolated(self, specs: Mapping[str, ServiceSpec]) -> bool:
