@@ -97,7 +97,7 @@ def list_checks(
         for problem in status.problems
         if not is_rollback(problem)
     ]
-    checks = _merge_closed_ports(checks)
+    checks = [_classify_copy(check, status.data) for check in _merge_closed_ports(checks)]
     checks += risks
     lost = {check.host for check in checks if check.kind in (CheckKind.HOST, CheckKind.DATA_HOST)}
     checks += [
@@ -230,6 +230,15 @@ def _check_update(status: FleetStatus, project: Project) -> list[Check]:
         command=project.format_command("logs"),
     )
     return [check]
+
+
+def _classify_copy(check: Check, data: Sequence[DataStatus]) -> Check:
+    """Give a problem with the backups the archiver's kind if only their copy is failing."""
+    for item in data:
+        is_copy_failing = not item.copies.keys().isdisjoint(item.failing_hosts)
+        if (check.kind, check.subject) == (CheckKind.BACKUP, item.service) and is_copy_failing:
+            return replace(check, kind=CheckKind.ARCHIVE)
+    return check
 
 
 def _check_copies(data: list[DataStatus], project: Project) -> list[Check]:

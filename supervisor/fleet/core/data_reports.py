@@ -441,7 +441,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
         holders: The IDs of the members that have the current data.
         backup_host: The ID of the member that makes the backups, if it is reachable.
         separate_hosts: The IDs of the reachable members that each back up their own data.
-        failing_hosts: Those of them whose backups have a problem.
+        failing_hosts: Those of them whose backups have a problem, or else the failing copy hosts.
         place: Where the backups are stored, or "" if there are none.
         saved_by: The ID of the member that has made the newest backup, or "".
         dumped: The time of the newest backup that does not need PostgreSQL's log.

@@ -6,7 +6,9 @@ says about one service's data.
 
 from __future__ import annotations
 
+import asyncio
 from math import inf
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -15,14 +17,21 @@ from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
 from supervisor.api.commands.services.svc_lookup import build_unknown_service_error
 from supervisor.api.host import Host
+from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
-from supervisor.fleet.core.data_reports import FIRST_GENERATION, DataStatus, RecoveryChoice
+from supervisor.fleet.core.data_reports import (
+    FIRST_GENERATION,
+    DataStatus,
+    HeldCopy,
+    RecoveryChoice,
+)
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.data import checkpoints
 from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.messages import (
     AcceptData,
+    AwaitBackupCopies,
     BackUpService,
     ChooseRecovery,
     GetProjectBackupKey,
@@ -47,6 +56,8 @@ from supervisor.model.backups.tasks import (
 )
 from supervisor.model.spec.spec import validate_service_name
 from supervisor.service.instance import Service
+
+COPY_POLL_S: Final = 0.25
 
 
 def require_service(host: Host, name: str) -> Service:
@@ -77,6 +88,22 @@ async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> 
     finally:
         keeper.step()
     return keeper.build_status(name)
+
+
+@handler()
+async def await_copies(
+    host: Host, request: AwaitBackupCopies, _: ProgressCallback
+) -> dict[str, str]:
+    deadline = clock.now() + request.wait_s
+    while True:
+        copies = require_backups(host, request.service).read_copies()
+        wanted = {member_id: copies.get(member_id, HeldCopy()) for member_id in request.hosts}
+        behind = {
+            key: copy.problem for key, copy in wanted.items() if copy.followed < request.saved
+        }
+        if not behind or clock.now() >= deadline:
+            return behind
+        await asyncio.sleep(COPY_POLL_S)
 
 
 @handler()

@@ -335,7 +335,10 @@ class DataKeeper(HostPart, DataGuard):
         members = (self._host.ring.members.get(bytes.fromhex(key)) for key in emptied)
         emptied_on = sorted(member.announcement.name for member in members if member is not None)
         copies = view.read_copies()
-        problem = problems.get(last_host, "") or self._describe_copy_problem(copies)
+        problem = problems.get(last_host, "")
+        failing_hosts = [key for key in separate_hosts if problems[key]]
+        if not problem and (copy_problems := self._describe_copy_problems(copies)):
+            problem, failing_hosts = min(copy_problems.values()), sorted(copy_problems)
         if emptied_on:
             problem = (
                 f"its files on {summarize_names(emptied_on)} are gone, so it will not start again "
@@ -350,7 +353,7 @@ class DataKeeper(HostPart, DataGuard):
             holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
             separate_hosts=separate_hosts,
-            failing_hosts=[key for key in separate_hosts if problems[key]],
+            failing_hosts=failing_hosts,
             place=view.backup_place,
             saved=last.state.saved if last else 0.0,
             saved_by=saved_by,
@@ -364,9 +367,10 @@ class DataKeeper(HostPart, DataGuard):
             problem=problem,
         )
 
-    def _describe_copy_problem(self, copies: Mapping[str, HeldCopy]) -> str:
+    def _describe_copy_problems(self, copies: Mapping[str, HeldCopy]) -> dict[str, str]:
+        problems = {}
         for member_id, copy in copies.items():
             if problem := backup_copy_rules.find_lasting_problem(copy, clock.wall()):
                 name = self._host.leases.get_member_name(bytes.fromhex(member_id))
-                return f"the copy of its backups on {name} is behind: {problem}"
-        return ""
+                problems[member_id] = f"the copy of its backups on {name} is behind: {problem}"
+        return problems

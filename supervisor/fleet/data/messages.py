@@ -21,6 +21,16 @@ class BackUpService(Request[DataStatus], tag="data backup", kw_only=True):
     may_expire: bool = True  # A restore that has chosen an old backup must not lose it.
 
 
+class AwaitBackupCopies(Request[dict[str, str]], tag="data copies", kw_only=True):
+    """Wait until these members have the backups until `saved`. Return the others' problems."""
+
+    required_role = OperatorRole.OPERATE
+    service: str
+    saved: float
+    hosts: list[str]
+    wait_s: Duration
+
+
 class ListServiceBackups(Request[Catalog], tag="data backups", kw_only=True):
     required_role = OperatorRole.OPERATE
     service: str

@@ -11,6 +11,8 @@ import re
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
+from tests.support.lab.backup_paths import locate_private_dir
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop, run_sql
 from tests.support.release_builds import build_released
@@ -28,7 +30,8 @@ def create_with_default_schedule(laptop):
 
 
 def read_state(lab, host, name):
-    return json.loads(lab.run(host, f"cat /hab/projects/greeter/{name}.json").stdout or "{}")
+    path = f"{locate_private_dir('postgresql')}/{name}.json"
+    return json.loads(lab.run(host, f"cat {path}").stdout or "{}")
 
 
 def read_time(lab, host):
@@ -69,8 +72,8 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     ann.stead("up", *format_host_options([data_host, copy_host]), "--database=postgresql")
     run_sql(ann, data_host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     await_protection(ann, lab, data_host, copy_host)
-    # The default backup schedule is hourly.
-    assert re.fullmatch(r"\d+ \* \* \* \*", read_state(lab, data_host, "record")["backup_at"])
+    if not uses_fleet_engine():  # That engine stores no default schedule.
+        assert re.fullmatch(r"\d+ \* \* \* \*", read_state(lab, data_host, "record")["backup_at"])
     webhook, messages = lab.start_webhook()
     ann.stead("notify", stdin=webhook)
     messages.clear()
@@ -130,7 +133,7 @@ def test_upgrade_keeps_copy_host_without_restarting_database(ann, lab):
     ann.stead("up", "--yes")
     await_protection(ann, lab, first, second)
     assert run_sql(ann, first, "SELECT pg_postmaster_start_time()") == started_at
-    assert len(list_archivers(ann)) == 2
+    assert len(list_archivers(ann)) == (0 if uses_fleet_engine() else 2)
 
     # A host with data files of its own cannot be purged.
     lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")

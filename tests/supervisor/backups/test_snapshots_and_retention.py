@@ -22,6 +22,7 @@ from supervisor.backups.snapshots import (
     Snapshot,
     describe_backup,
     has_competing_writers,
+    omit_interim,
     sort_snapshots,
 )
 from supervisor.model.backups.backup_state import DAY_S, BackupState
@@ -209,3 +210,15 @@ def test_a_recorded_test_result_precedes_the_estimate(state, expected) -> None:
 def test_the_last_tested_backup_is_copied_however_old_it_is() -> None:
     missing = choose_missing(make_snapshots(*[0] * 7), [], NOW, "1")
     assert [snapshot.sequence for snapshot in missing] == [7, 6, 5, 4, 3, 1]
+
+
+def test_interim_backups_displace_no_regular_one() -> None:
+    regular = Snapshot(id="regular", at=NOW - 100, sequence=1, is_scheduled=True)
+    interim = [
+        Snapshot(id=str(n), at=NOW - 100 + n, sequence=n, is_scheduled=True, is_interim=True)
+        for n in range(2, 12)
+    ]
+    expired = choose_expired([regular, *interim], NOW)
+    assert expired
+    assert regular not in expired
+    assert omit_interim([regular, *interim]) == [regular]

@@ -19,16 +19,18 @@ from stead.cli.project.data_at_risk import list_losses
 from stead.files.fleet_file import parse_fleet_file
 from stead.hosts import local_backup_keys, local_state
 from stead.plan.host_setup import HostSetup
+from stead.plan.ring_state import RingState
 from stead.project.up import Result
 from steadlib.errors import UnavailableError
 from supervisor.base import clock
+from supervisor.fleet.messages import GetFleet
+from supervisor.fleet.planning_messages import InspectRing
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
-from supervisor.model.messages.file import ListFiles, UploadFile
 from tests.support.sim.fleet import fleet_files, projects
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.locked_ring import list_documents
 from tests.support.sim.fleet.owners import is_healthy, owned_by
-from tests.support.sim.fleet.projects import BAD, GOOD, NEWER
+from tests.support.sim.fleet.projects import BAD, GOOD, GROUP, NEWER
 from tests.support.sim.fleet.service import DEFAULTS
 
 shop, environ = projects.shop, fleet_files.environ
@@ -316,6 +318,20 @@ def test_the_data_of_a_lost_host_needs_backups_elsewhere(project, environ, locat
         assert list_data(project.host, SERVER) == {"1"}
 
 
+@pytest.fixture
+def token(project, environ):
+    """Let the commands on the first host send requests to the others."""
+    fleet_files.create_token(project.fleet, environ)
+
+
+def read_losses(project):
+    """Return the host with the copy of each kind of data."""
+    facts = InspectRing.read_reply(project.host.send_command("fleet inspect", owner="shop"))
+    fleet = GetFleet.read_reply(project.host.send_command("fleet state", owner="shop"))
+    state = RingState.build(facts, fleet)
+    return {loss.data: loss.copy for loss in list_losses("shop", state, fleet.data)}
+
+
 def deploy_with_server(project):
     """Deploy to two hosts, of which the second has the server and a backup of its first file."""
     project.fleet.data_worker.local_places.add(f"{DEFAULT_LOCATION}/shop.project")
@@ -331,24 +347,21 @@ def lose_server_host(project):
     project.hosts = {"h1": ["web", "db"]}
 
 
-def read_losses():
-    state = Ring.choose(None, "shop").fetch_state()
-    return {loss.data: loss.copy for loss in list_losses("shop", state, state.fleet.data)}
-
-
+@pytest.mark.usefixtures("token")
 def test_the_copy_host_restores_the_data_of_a_lost_host(project):
     deploy_with_server(project)
-    assert read_losses() == {"redis": "h1", "files": "h1"}
+    assert read_losses(project) == {"redis": "h1", "files": "h1"}
 
     lose_server_host(project)
-    assert read_losses() == {"redis": "h1", "files": "h1"}
+    assert read_losses(project) == {"redis": "h1", "files": "h1"}
     assert project.read_json("backup", "--list")
     project.run("restore", "--yes")
 
     assert list_data(project.host, SERVER) == {"1"}
-    assert read_losses() == {"redis": None, "files": None}
+    assert read_losses(project) == {"redis": None, "files": None}
 
 
+@pytest.mark.usefixtures("token")
 def test_a_copy_on_an_unreachable_host_does_not_count(project):
     project.fleet.data_worker.local_places.add(f"{DEFAULT_LOCATION}/shop.project")
     project.hosts = {"h1": ["web", "db"], "h2": ["web"]}
@@ -359,9 +372,10 @@ def test_a_copy_on_an_unreachable_host_does_not_count(project):
     project.fleet.lose_host(project.fleet.hosts[1])
     project.fleet.wait(60)
 
-    assert read_losses() == {"redis": None, "files": None}
+    assert read_losses(project) == {"redis": None, "files": None}
 
 
+@pytest.mark.usefixtures("token")
 def test_a_new_host_restores_an_earlier_backup_with_its_variables(project, environ):
     environ |= BACKUP_KEY
     project.location = LOCATION
@@ -395,11 +409,11 @@ def test_a_backup_that_follows_a_change_does_not_hide_the_last_regular_one(proje
 
 def test_uploaded_files_are_reverted(project):
     def upload(name, data):
-        Ring.choose(None, "shop").send(UploadFile(group="shop.default", name=name, data=data))
+        project.host.send_command("file upload", group=GROUP, name=name, data=data)
 
     def read_files():
-        rows = Ring.choose(None, "shop").send(ListFiles(group="shop.default")).rows
-        return {row.name: row.size for row in rows}
+        rows = project.host.send_command("file list", group=GROUP)["rows"]
+        return {row["name"]: row["size"] for row in rows}
 
     project.up()
     project.write("1")

@@ -1,6 +1,5 @@
 """A project gets the fleet's verdict, and its alerts name the project and one command."""
 
-
 import pytest
 
 from tests.support.sim.fleet.projects import GOOD, NEWER, shop
