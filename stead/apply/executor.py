@@ -15,6 +15,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from stead.apply.confirmation import confirm
 from stead.apply.final_checks import await_operators, check_requirements, check_visits
 from stead.apply.group_validation import stage_configs
@@ -167,7 +169,10 @@ class Executor:
             groups=step.groups,
             retry=step.retry,
             successors=step.successors,
+            command=self._options.command,
         )
+        if self._options.author:
+            request = replace(request, by=self._options.author)
         if step.restore is None:
             stage_configs(self._ring, step.new_configs)
             self.revision = self._ring.send(request)

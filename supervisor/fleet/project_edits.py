@@ -72,15 +72,15 @@ async def get_history(
             target = choose_target(view, history, None)
     return ProjectHistory(
         revision=view.document.revision,
-        entries=[omit_config_hash(entry) for entry in project_history.select_shown(history)],
+        entries=[omit_values(entry) for entry in project_history.select_shown(history)],
         is_changing=project_states.is_changing(view),
-        revertible_to=target and omit_config_hash(target),
+        revertible_to=target and omit_values(target),
     )
 
 
-def omit_config_hash(entry: Entry) -> Entry:
-    """Omit the hash of the variables, against which the role `view` could test guesses."""
-    return replace(entry, config=entry.config._replace(hash=""))
+def omit_values(entry: Entry) -> Entry:
+    """Omit the variables, and their hash, against which the role `view` could test guesses."""
+    return replace(entry, config=entry.config._replace(hash=""), former_values=None)
 
 
 @handler()
@@ -95,7 +95,7 @@ async def set_variables(host: Host, request: SetVariables, say: ProgressCallback
     if missing := edit.list_missing_secrets(values):
         advice = "run the command again"
         raise NotFoundError(f"the value of {missing[0]}", "is not stored", next=advice)
-    return await edit.publish(config, Command.SET, say)
+    return await edit.publish(config, Command.SET, say, is_overlapping=request.may_skip_turns)
 
 
 @handler()
@@ -111,12 +111,10 @@ async def roll_back(host: Host, request: RollBackProject, say: ProgressCallback)
         raise NotFoundError(edit.spec.name, "is not running", next=format_command(view.owner, "up"))
     refuse_emptied_data(host, edit.declaration)
     target = choose_target(view, history, request.number)
-    if (earlier := project_states.find_config(view, edit.group, target.config)) is None:
+    if (earlier := project_states.read_variables(view, edit.group, history, target)) is None:
         raise build_refusal(view.owner, target, "has variables that are no longer stored")
     scope = edit.declaration.config_scopes.get(str(edit.group), ConfigScope())
-    config = project_variables.build_rollback_config(
-        edit.config, read_table(earlier.text), scope, edit.spec
-    )
+    config = project_variables.build_rollback_config(edit.config, earlier, scope, edit.spec)
     if missing := edit.list_missing_secrets(config):
         cause = f"needs a value of {summarize_names(missing)} that is no longer stored"
         raise build_refusal(view.owner, target, cause)
@@ -237,16 +235,22 @@ class Edit:
         return GroupCheck(self._view, str(self.group), request)
 
     async def publish(
-        self, config: Mapping[str, Any], command: Command, say: ProgressCallback
+        self,
+        config: Mapping[str, Any],
+        command: Command,
+        say: ProgressCallback,
+        *,
+        is_overlapping: bool = False,
     ) -> EditResult:
         """Validate the application's new configuration against its release, and publish both."""
         view, request = self._view, self._request
         verdict = await self._prepare_check(dumps(config)).run()
         changed = project_variables.list_changed_keys(self.config, read_table(verdict.config))
         summary = f"{command} {summarize_names(changed) if changed else self.spec.name}"
+        group = replace(self._stage(verdict.config, verdict.release), is_overlapping=is_overlapping)
         publication = replace(
             build_publication(view, request, self.declaration, summary),
-            groups={str(self.group): self._stage(verdict.config, verdict.release)},
+            groups={str(self.group): group},
         )
         revision = await publish_checked(view.host, publication, say, command=command)
         return EditResult(revision=revision, release=str(self.spec.ident), changed=changed)

@@ -29,7 +29,9 @@ from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
+from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.cli.project.variable_store import VariableStore, ask_for_required
+from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
@@ -44,6 +46,7 @@ from stead.targets.ssh.setup import Setup
 from steadlib.errors import ConfigError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
 
@@ -94,9 +97,14 @@ def deploy(
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
-        may_lose_data = adjust is not None or hosts.may_leave_data
         state = target.ring.fetch_state()
-        state = convert_if_needed(project, target, state, may_lose_data=may_lose_data)
+        state = convert_if_needed(
+            project,
+            target,
+            state,
+            is_restore=command == Command.RESTORE,
+            may_leave_data=hosts.may_leave_data,
+        )
         change.review(state)
         if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
@@ -104,9 +112,14 @@ def deploy(
         clone = options.clone
         if hosts.keeps_releases:
             options, binds = _pin_running_releases(checkout, options, state)
+            author = get_deployer_name(checkout.path)
+            options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
-            binds = tuple(preview_package(checkout.path).binds)
+            package = preview_package(checkout.path)
+            binds = tuple(package.binds)
+            if not force:
+                refuse_overridden_variables(project, state, package.connections or ())
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:
@@ -120,7 +133,7 @@ def deploy(
         if adjust is not None:
             fleet, options = adjust(target, fleet, options, state)
             state = target.ring.fetch_state()
-        connections.fleet = target.machines.fleet = fleet
+        connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
             _apply_with_required_values(checkout, target, fleet, options, state)
         except SteadError:

@@ -147,6 +147,7 @@ class DeclaredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_disposable: bool = False  # `disposable-data`: it needs no backup, and may start empty.
     is_separate: bool = False  # `separate-data`: each host may keep its own, different files.
     share: SharePlace | None = None  # `shared-data`: where all hosts keep the same files.
+    is_on_lost_host: bool = False  # A conversion has found data of which no host can report.
     source: str = ""  # The removed service whose data it takes over.
     upgrade_to: int = 0  # The major version of PostgreSQL to which its data may be converted.
     revert_to: int = 0  # The version to which it is converted back if that change fails.
@@ -266,6 +267,9 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
+    former_projects: tuple[str, ...] = ()  # The owners that the fleet file has taken over.
+    # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
+    unstopped_hosts: tuple[str, ...] = ()
 
     @property
     def chooses_addresses(self) -> bool:
@@ -278,7 +282,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
         has_versions = bool(self.secret_versions) or self.staged_authority is not None
         has_shares = any(data.share is not None for data in self.data.values())
         has_new_keys = self.has_changeable_keys or self.chooses_addresses
-        return has_versions or has_shares or has_new_keys or self.owner != FLEET_FILE
+        has_projects = self.owner != FLEET_FILE or bool(self.former_projects)
+        return has_versions or has_shares or has_new_keys or has_projects
 
     @property
     def has_changeable_keys(self) -> bool:
