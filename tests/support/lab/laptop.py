@@ -22,6 +22,7 @@ from tests.support.lab.server_builds import build_servers
 from tests.support.paths import PROJECT
 
 APPLICATIONS = PROJECT / "tests/stead/project/applications"
+VISITING_DIR = Path(__file__).with_name("visiting")
 # A Git worktree that shares the main checkout's environment selects its own code with this.
 SOURCE_PATH = list(filter(None, [os.environ.get("PYTHONPATH")]))
 
@@ -64,9 +65,7 @@ class Laptop:
             **git_env,
             **stead_env,
             "PATH": f"{lab.folder / 'bin'}:{os.environ['PATH']}",
-            "PYTHONPATH": os.pathsep.join(
-                [str(Path(__file__).with_name("visiting")), *SOURCE_PATH]
-            ),
+            "PYTHONPATH": os.pathsep.join([str(VISITING_DIR), *SOURCE_PATH]),
             "LAB_NETWORK": str(lab.network),
         }
         self.all_output = ""  # The output of all commands so far.

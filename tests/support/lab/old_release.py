@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.lab.installer import install
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop
+from tests.support.lab.laptop import VISITING_DIR, Laptop
 from tests.support.release_builds import build_released
 from tests.support.released.releases import PREVIOUS
 
@@ -20,6 +20,7 @@ class OldLaptop(Laptop):
         directory = home / f"old-{release.name}"
         installation = install(release, release / "install.sh", directory)
         assert installation.returncode == 0, installation.stderr
+        self.env["PYTHONPATH"] = str(VISITING_DIR)  # It must not import a worktree's code.
         self._program = [str(directory / "bin/stead")]
 
 
