@@ -1,8 +1,10 @@
 """A project that Stead 0.5.0 has deployed converts itself at its first `stead up`."""
 
 import json
+import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
 
@@ -18,11 +20,13 @@ from tests.support.lab.databases import (
     write_test_data,
 )
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, kill_command, read_until
+from tests.support.lab.image_project import create_project
 from tests.support.lab.lab import BACKUP_KEY
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop
 from tests.support.release_builds import build_released
 from tests.support.released.releases import PREVIOUS
+from tests.support.ring.operator_keys import write_key
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1500)]
 HASH_BACKUPS = (
@@ -227,4 +231,36 @@ def test_a_project_whose_data_host_is_lost_before_its_conversion_is_restored(ann
     ann.run("restore", f"--host={survivor}", "--yes")
     assert query(lab, survivor, "TABLE orders") == "tea"
     assert "greeter-archiver" not in read_pids(lab, survivor)
+    ann.run("status")
+
+
+def test_a_locked_project_from_an_image_converts_and_keeps_its_password(ann, old, lab, tmp_path):
+    public_key = write_key(tmp_path / "keys", "ann")
+    for laptop in (ann, old):
+        laptop.env["STEAD_OPERATOR_KEY"] = str(tmp_path / "keys/ann")
+    (host,) = lab.boot(1, with_disk=True)
+    create_project(old, f'operators = ["{public_key}"]\npassword = true\n')
+    old.commit("stead.toml", lab.authority.directory, "none")
+    lab.point_dns(DOMAIN, host)
+    old.run("up", "--image=image.tar", f"--host={host}", f"--domain={DOMAIN}")
+    old.commit()
+    password = old.json("password")["password"]
+    ann.folder = old.folder
+
+    def read_status(password):
+        options = ["-s", "--noproxy", "*", "-o/dev/null", "-w%{http_code}", f"-uany:{password}"]
+        argv = [*lab.nsenter, "curl", *options, f"-HHost: {DOMAIN}", f"http://{lab.address(host)}/"]
+        return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
+
+    statuses, process = set(), ann.start("up", "--yes")
+    with ThreadPoolExecutor() as pool:
+        output = pool.submit(process.communicate)
+        while not output.done():
+            statuses.add((read_status("wrong"), read_status(password)))
+            time.sleep(0.2)
+    assert process.returncode == 0, output.result()[0]
+    assert statuses == {("401", "200")}
+    lock = json.loads(lab.run(host, "stead ring operators --json").stdout)
+    assert (lock["locked"], lock["unpermitted"]) == (True, [])
+    ann.run("set", "MOOD=calm")
     ann.run("status")
