@@ -87,6 +87,7 @@ class DataReplacement:
             application = self._choose_for_variables(own_request)
         else:
             application = self._choose(own_request)
+        self._refuse_continued_data([*parts, application])
         contents = self._read_contents(application)
         has_files = backup.get_status(self._state, self._project.service).has_data
         if not declared.is_disposable and (has_files or contents.has_data):
@@ -221,6 +222,20 @@ class DataReplacement:
         sources = self._build_sources(name)
         self._choosers.append(PartChooser(self._ring, self._state, sources, self._cleanup))
         return self._choosers[-1].choose(request, None)
+
+    def _refuse_continued_data(self, parts: Sequence[RestorePart]) -> None:
+        """Refuse to start a second copy of a project that has been restored on other hosts."""
+        for part in parts:
+            name = part.request.service
+            is_outdated = (
+                part.point.newest_generation > backup.get_status(self._state, name).generation
+            )
+            if is_outdated and not self._wish.backup_id:
+                raise ConflictError(
+                    f"the backups of {name}",
+                    "show that the project has been restored on other hosts since",
+                    next="run git pull; or, to return to these hosts, pass the ID of a backup",
+                )
 
     def _build_sources(self, service: str) -> SourceOptions:
         sources = SourceOptions(directory=self._wish.directory)

@@ -61,6 +61,9 @@ class HostChange:
         self._yes, self._force = yes, force
         self._reviewed_hosts: dict[str, DeclaredHost] | None = None
         self._silent_entries: list[str] = []  # The hosts that were lost earlier, and still are.
+        self._abandoned_entries: list[
+            str
+        ] = []  # The lost hosts that a restore's new ring replaces.
         self.departure: Departure | None = None
 
     def prepare(self, options: ApplyOptions) -> None:
@@ -71,7 +74,10 @@ class HostChange:
         contact, declaration = self._find_declaration(connections.usable)
         self._refuse_unreachable(declaration)
         if not contact:
-            contact, declaration = self._find_declaration(self._list_earlier_hosts())
+            earlier = self._list_earlier_hosts()
+            contact, declaration = self._find_declaration(earlier)
+            if not contact and self._options.is_restore:
+                self._abandoned_entries = [key for key in earlier if key in connections.failures]
         advise_for_project(self._project, [*declaration.hosts, *connections.former_logins])
         connections.fleet = replace(connections.fleet, name=connections.ring_name or ring_name)
         if not contact:
@@ -119,7 +125,7 @@ class HostChange:
     def add_unstopped_hosts(self, fleet: FleetFile) -> FleetFile:
         """Return the file with the lost hosts that later commands must try to stop."""
         lost = self.departure.list_unstopped() if self.departure else []
-        entries = self._select_unstopped([*self._silent_entries, *lost])
+        entries = self._select_unstopped({*self._silent_entries, *self._abandoned_entries, *lost})
         for login in map(Login.parse, entries):
             say(
                 f"{login.label} is unreachable. If it comes back online, run "

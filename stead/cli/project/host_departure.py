@@ -63,6 +63,7 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     forgets: bool = False
     purges: bool = False
     may_leave_data: bool = False
+    is_restore: bool = False  # A restore takes the backups along from each reachable host.
     job_wait_s: float = JOB_WAIT_S
 
     def names(self, entry: str) -> bool:
@@ -189,7 +190,8 @@ def plan_departure(
     losses = refuse_data_loss(
         project, connections, state, leaving, may_leave_data=options.may_leave_data
     )
-    lost_backups = list_lost_backups(state, leaving.values())
+    left_behind = unreachable if options.is_restore else leaving
+    lost_backups = list_lost_backups(state, left_behind.values())
     notes = filter(None, (describe_lost_backups(item, is_purge=False) for item in lost_backups))
     lost_data = {
         name

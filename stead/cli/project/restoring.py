@@ -85,7 +85,10 @@ class Restore:
         keeps_releases: bool = False,
     ) -> Result:
         hosts = HostOptions(
-            keeps_releases=keeps_releases, may_leave_data=True, job_wait_s=self._wish.job_wait_s
+            keeps_releases=keeps_releases,
+            may_leave_data=True,
+            is_restore=True,
+            job_wait_s=self._wish.job_wait_s,
         )
         options = deploying.build_options(builds, yes=self._yes)
         return deploying.deploy(

@@ -14,8 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
-from tests.support.lab.databases import UPLOADS_DIR, await_idle, create_stateful_project
+from tests.support.lab.databases import (
+    AFTER_COMMIT,
+    BEFORE_COMMIT,
+    UPLOADS_DIR,
+    await_idle,
+    create_stateful_project,
+)
 from tests.support.lab.deployments import DOMAIN, kill_command
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop
@@ -25,7 +32,10 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 # A restore is killed at one of these messages, before or after it commits.
-KILL_MESSAGES = {"before": "switching to the restored data", "after": "the data is restored"}
+KILL_MESSAGES = {
+    "before": BEFORE_COMMIT if uses_fleet_engine() else "switching to the restored data",
+    "after": AFTER_COMMIT,
+}
 
 
 class Replay:

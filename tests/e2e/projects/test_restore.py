@@ -418,7 +418,8 @@ def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop
 
     def delete_data(service: str, first_command: str = "true") -> None:
         test = f"test -e /hab/projects/greeter/had-files-{service}"
-        until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
+        if not uses_fleet_engine():  # That engine has noticed them since the backup.
+            until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
         lab.run_checked(host, f"{first_command}; find /hab/svc/{service}/data -mindepth 1 -delete")
 
     delete_data("greeter-postgresql", "stead svc stop greeter-postgresql")
