@@ -140,10 +140,15 @@ class Conversion:
                 )
         return specs
 
+    @property
+    def is_isolated(self) -> bool:
+        return self._is_isolated(self.list_specs())
+
     def _is_isolated(self, specs: Mapping[str, ServiceSpec]) -> bool:
         if self._application in specs:
             return specs[self._application].isolate
-        return ISOLATE_OPTION in self.record.options
+        has_isolated_servers = any(spec.isolate for spec in specs.values())
+        return has_isolated_servers or ISOLATE_OPTION in self.record.options
 
     def _list_lost_servers(self) -> list[str]:
         loaded = {name for report in self._reports.values() for name in report.specs}

@@ -57,7 +57,8 @@ def convert_if_needed(
     reports = _fetch_reports(project, target)
     conversion = Conversion(fleet, state, reports)
     conversion.check(is_restore=is_restore, may_leave_data=may_leave_data)
-    refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
+    if not conversion.is_isolated:
+        refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
     records = _record_builds(project, target, conversion, reports)
     declaration = conversion.declare(records, _fetch_needs(ring, conversion, reports))
     say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
