@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from stead.hosts.backup_access import SftpServer, create_ssh_key, read_bucket_credentials
+from steadlib.errors import SteadError
 from supervisor.model.backups.backup_location import BackupPlace
 from supervisor.model.backups.tasks import Access, SftpAddress, SftpLogin
 
@@ -21,6 +22,18 @@ def obtain_access(place: BackupPlace, fleet: str) -> str:
     elif place.kind == "host":
         access = Access(sftp=_authorize_new_key(place, fleet))
     return msgspec.json.encode(access).decode()
+
+
+def renew_access(place: BackupPlace, fleet: str, stored: str) -> str:
+    """Return a new access if this machine can obtain one, as a CI job may not, or else `stored`."""
+    credentials = read_bucket_credentials()
+    if place.kind == "bucket" and credentials.keys() <= {"AWS_DEFAULT_REGION"}:
+        credentials = msgspec.json.decode(stored, type=Access).credentials | credentials
+        return msgspec.json.encode(Access(credentials=credentials)).decode()
+    try:
+        return obtain_access(place, fleet)
+    except SteadError:
+        return stored
 
 
 def _authorize_new_key(place: BackupPlace, fleet: str) -> SftpLogin:

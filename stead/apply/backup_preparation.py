@@ -21,7 +21,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from stead.apply import backup_keys, project_backup_key
-from stead.apply.backup_access import obtain_access
+from stead.apply.backup_access import obtain_access, renew_access
 from stead.apply.ring import Ring
 from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
@@ -308,7 +308,7 @@ class BackupPreparation:
             return "{}"  # An instance's IAM role needs no credentials.
         location = format_location(self._fleet.backups.place)
         if self._recorded is not None and self._recorded.place.rstrip("/") == location:
-            return self._recorded.access
+            return renew_access(self._place, self._fleet.backup_name, self._recorded.access)
         return obtain_access(self._place, self._fleet.backup_name)
 
     def _find_reader(self) -> str:

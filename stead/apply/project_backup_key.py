@@ -48,7 +48,7 @@ def fetch_recorded_location(ring: Ring, state: RingState) -> Location | None:
     hosts = filter(state.is_reachable, sorted(state.fleet.declaration.list_member_ids()))
     request = GetRecordedLocation(service=name_application(state.owner))
     locations = ring.send_to_each(filter(ring.has_socket_of, hosts), request)
-    # Only the data host knows the place.
+    # Only the data host and the copy host know the place.
     return max(filter(None, locations), key=lambda location: bool(location.place), default=None)
 
 

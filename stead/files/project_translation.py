@@ -72,7 +72,9 @@ def get_server_role(kind: str) -> str:
 def translate(project: Project, directory: Path, circumstances: Circumstances) -> FleetFile:
     """Return the fleet file, or raise an InputError."""
     kinds = sorted({*circumstances.binds, project.database} - {""})
-    services = {name_server(project, kind): _build_server(project, kind) for kind in kinds}
+    services = {
+        name_server(project, kind): _build_server(project, kind, circumstances) for kind in kinds
+    }
     services[project.service] = _build_application(project, circumstances)
     data_host = circumstances.data_host or project.hosts[0]
     server_roles = list(map(get_server_role, kinds))
@@ -120,9 +122,13 @@ def _build_settings(project: Project, circumstances: Circumstances) -> dict[str,
     return settings
 
 
-def _build_server(project: Project, kind: str) -> dict[str, Any]:
+def _build_server(project: Project, kind: str, circumstances: Circumstances) -> dict[str, Any]:
     plan = project.postgresql.plan_name if kind == "postgresql" else kind
-    return {"plan": plan, "roles": [get_server_role(kind)]}
+    table = {"plan": plan, "roles": [get_server_role(kind)]}
+    if circumstances.is_isolated and kind == project.database:
+        # During a conversion, the application runs without the bind that would admit it.
+        table["publish"] = [str(project.group)]
+    return table
 
 
 def _build_application(project: Project, circumstances: Circumstances) -> dict[str, Any]:

@@ -87,8 +87,11 @@ class Conversion:
 
     # --- Refusals
 
-    def check(self, *, is_restore: bool, may_leave_data: bool) -> None:
-        """Raise an error if the project cannot be converted without a loss."""
+    def check(self, *, is_restore: bool, may_leave_data: bool, known_generation: int = 0) -> None:
+        """Raise an error if the project cannot be converted without a loss.
+
+        `known_generation` is that of the data to which this machine has last deployed.
+        """
         record, up = self.record, format_command(self._fleet.owner, "up")
         if command := record.unfinished_restore or record.restoring:
             cause = "has an unfinished restore, which only Stead 0.5.0 can finish"
@@ -98,8 +101,25 @@ class Conversion:
                 cause = f"still runs {self._application}, and is needed to convert it"
                 advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
                 raise ConflictError(entry, cause, next=advice)
-        if is_restore and self._lost_data_host is None:  # The hosts need the new backups first.
-            advice = f"run {up}, which converts it even if it is unhealthy, and restore afterwards"
+        if any(report.has_open_rollout for report in self._reports.values()):
+            advice = f"wait for it, or finish it with Stead 0.5.0; then run {up}"
+            raise ConflictError(self._application, "has an unfinished rollout", next=advice)
+        generations = [
+            known_generation,
+            *(item.newer_generation for item in self._reports.values()),
+        ]
+        if record.deployments and max(generations) > record.generation and not may_leave_data:
+            raise ConflictError(
+                self._application,
+                "was restored on other hosts, so these have outdated data",
+                next=f"correct the hosts in {self._fleet.source}; or, to continue with this data: "
+                f"{up} --leave-data",
+            )
+        is_move = self._lost_data_host is None and self._fleet.hosts.keys() != set(
+            self._entries.values()
+        )
+        if is_restore and is_move:
+            advice = f"run {up} with its present hosts, which converts it, and restore afterwards"
             raise ConflictError(self._application, "was deployed by Stead 0.5.0", next=advice)
         if (data_host := self._lost_data_host) and not (is_restore or may_leave_data):
             restore = format_command(self._fleet.owner, "restore")
@@ -114,16 +134,21 @@ class Conversion:
     def list_specs(self) -> dict[str, ServiceSpec]:
         """Return the spec of each loaded service. Raise ConflictError if its hosts disagree."""
         specs: dict[str, ServiceSpec] = {}
+        reports = self._reports.values()
+        unstarted = {name for item in reports for name in item.specs if name not in item.releases}
         for member_id, report in sorted(self._reports.items()):
             for name, text in report.specs.items():
                 spec = dataclasses.replace(parse_spec(text), other={})
-                if release := self._state.get_group(spec.service_group).good_release:
+                if name not in unstarted:
+                    release = report.releases[name]
                     spec = dataclasses.replace(spec, ident=Ident.parse(release))
                 if specs.setdefault(name, spec) != spec:
                     raise ConflictError(
                         f"service {name}",
-                        f"has other settings on {self._entries[member_id]} than on another host",
-                        next="compare them with stead --on HOST export, and make them equal",
+                        f"has another release or other settings on {self._entries[member_id]} than "
+                        "on another host",
+                        next="run stead up with Stead 0.5.0; if the settings still differ, compare "
+                        "them with stead --on HOST export, and make them equal",
                     )
         return specs | self._build_lost_specs(specs)
 

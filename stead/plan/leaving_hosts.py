@@ -15,9 +15,11 @@ from collections.abc import Iterable
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.declaration import Declaration
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.core.status_types import Convergence, FleetHost
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.storage.project_paths import BACKUP_SUFFIXES
 
 
 def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[FleetHost]:
@@ -44,6 +46,8 @@ def list_services(host: FleetHost, state: RingState) -> set[str]:
 def list_used_by_others(state: RingState, member_ids: Iterable[str]) -> set[str]:
     """Return the hosts that another owner lists, or that run a service of somebody else."""
     own = {*state.fleet.declaration.services, WEB_SERVER}
+    if state.owner != FLEET_FILE:  # A conversion has yet to unload these.
+        own.update(name_application(state.owner) + suffix for suffix in BACKUP_SUFFIXES)
     hosts = [state.members[key] for key in member_ids if key in state.members]
     busy = {
         host.member_id for host in hosts if host.claimed_roles or list_services(host, state) - own

@@ -14,6 +14,9 @@ class RecordedProject(Struct, kw_only=True):
     record: Record
     entries: tuple[Entry, ...]  # Its history, oldest first.
     specs: dict[str, str]  # The loaded spec of the application and of each server, by service.
+    releases: dict[str, str] = {}  # The release of each of those that has one.
+    has_open_rollout: bool = False
+    newer_generation: int = 0  # That of data which was restored elsewhere, if its backups tell.
     keys: dict[str, str]  # The text of each deployer's public key, by name.
     has_generated_url: bool  # Whether DATABASE_URL has the password that this host has generated.
 

@@ -15,6 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from hart.runtime.database_url import URL_BIND
 from steadlib.messages import to_plain
 from supervisor.fleet.core import project_history
 from supervisor.fleet.core.data_reports import FIRST_GENERATION, Generation
@@ -162,7 +163,7 @@ def _with_spec(
         release=release,
         checkout=next(sources, None),
         is_built=any(build.release == release for build in declaration.builds),
-        binds=tuple(sorted(bind.name for bind in spec.binds)),
+        binds=tuple(sorted(bind.name for bind in spec.binds if bind.name != URL_BIND)),
     )
 
 

@@ -56,10 +56,15 @@ async def read_recorded_project(
     group = ServiceGroup.parse(f"{service}.default")
     configs = host.group_configs.list_all(group)
     names = (service, *(f"{service}-{kind}" for kind in BACKING_SERVICES))
+    services = list(filter(None, map(host.services.get, names)))
+    rollouts = (host.rollouts.get_rollout(item.spec.service_group) for item in services)
     return RecordedProject(
         record=record,
         entries=import_history(record, configs, _read_binds(host, record)),
         specs={spec.name: spec.render() for spec in filter(None, map(host.specs.get, names))},
+        releases={item.name: str(item.release) for item in services if item.release},
+        has_open_rollout=any(rollout is not None and rollout.open for rollout in rollouts),
+        newer_generation=read_json_file(path.with_name(STATE_FILE), BackupState).newer_generation,
         keys=_read_keys(host, record),
         has_generated_url=_has_generated_url(host, group, record, path.with_name(PASSWORD_FILE)),
     )
@@ -109,13 +114,16 @@ async def get_recorded_location(
     directory = get_projects_dir(host) / validate_service_name(request.service)
     if not (directory / KEY_FILE).exists():
         return None
+    record = read_json_file(directory / RECORD_FILE, Record)
+    members = filter(None, (record.source_member, record.copy_member))
+    is_current = any(member.member_id == host.sys.member_id for member in members)
     with translate_os_errors(directory):
         access = Access(
             credentials=read_json_file(directory / CREDENTIALS_FILE, dict[str, str]),
             sftp=_read_sftp_login(directory),
         )
         return Location(
-            place=read_json_file(directory / STATE_FILE, BackupState).place,
+            place=read_json_file(directory / STATE_FILE, BackupState).place if is_current else "",
             key=(directory / KEY_FILE).read_text().strip(),
             access=msgspec.json.encode(access).decode(),
         )

@@ -370,6 +370,8 @@ def fetch_history(ring: Ring, state: RingState, service: str) -> History:
     search = search_other_stores(ring, state, service, own_hosts)
     catalogs += [store.catalog for store in search.stores]
     errors += search.errors
+    for problem in sorted({catalog.problem for catalog in catalogs} - {""}):
+        errors.append(UnavailableError(f"the earlier backups of {service}", f"fail: {problem}"))
     if not catalogs:
         if errors:
             raise joined(errors)

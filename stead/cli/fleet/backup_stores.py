@@ -101,6 +101,7 @@ def limit_catalog(catalog: Catalog, name: FormerName) -> Catalog:
     return Catalog(
         backups=[row for row in catalog.backups if not row.at or name.includes(row.at)],
         log_ranges=[period for period in catalog.log_ranges if name.includes(period[0])],
+        problem=catalog.problem,
     )
 
 

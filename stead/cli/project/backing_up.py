@@ -11,6 +11,7 @@ from stead.apply.ring import Ring
 from stead.cli.fleet import backup
 from stead.cli.project import connecting
 from stead.cli.project.backup_sets import list_sets
+from stead.cli.project.conversion import is_converting
 from stead.files.backup_and_data_settings import format_location, name_backups, name_directory
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
@@ -21,7 +22,14 @@ from stead.plan.postgresql_versions import UPGRADE_ACTION
 from stead.plan.ring_state import RingState
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say, show_outcome, show_rows
-from steadlib.errors import NotFoundError, ServiceError, SteadError, UsageError, joined
+from steadlib.errors import (
+    ConflictError,
+    NotFoundError,
+    ServiceError,
+    SteadError,
+    UsageError,
+    joined,
+)
 from supervisor.base import clock
 from supervisor.model.backups.tasks import Catalog
 
@@ -120,6 +128,11 @@ def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_
 def back_up_before_upgrade(ring: Ring, plan: FleetPlan) -> None:
     """Save the state to which a project can return if PostgreSQL gets another major version."""
     services = plan.state.fleet.declaration.backups.services
-    if services and any(line.action == UPGRADE_ACTION for line in plan.list_lines()):
+    if not any(line.action == UPGRADE_ACTION for line in plan.list_lines()):
+        return
+    if is_converting(plan.state) and not plan.publication.declaration.backups.is_declined:
+        advice = f"deploy once with its present version, and then change {PROJECT_FILE}"
+        raise ConflictError("PostgreSQL", "cannot be upgraded during the conversion", next=advice)
+    if services:
         say("creating a backup")
         backup.make_backups(ring, plan.state, services, None, test=False)

@@ -21,6 +21,7 @@ from stead.apply.ring import Ring
 from stead.apply.service_adoption import ADOPTION_WAIT_S, align_secrets
 from stead.apply.target import Target
 from stead.files.plan_source import parse_plan
+from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.hosts.operations import ListIncludedPackages
 from stead.missing_lines import refuse_missing_lines
@@ -28,6 +29,8 @@ from stead.plan.build_records import DeployerKey, Records
 from stead.plan.conversion import Conversion, pick_newest_report
 from stead.plan.isolation_defaults import find_isolation_lines
 from stead.plan.ring_state import RingState
+from stead.project.local_state import read_last_deployment
+from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError
 from supervisor.fleet.conversion_messages import ReadRecordedProject, RecordedProject
@@ -38,25 +41,44 @@ from supervisor.fleet.messages import AwaitFleet, PublishFleet
 from supervisor.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
+def is_converting(state: RingState) -> bool:
+    """Return whether a project has only its first revision, which no file has declared."""
+    return bool(state.fleet.revision) and not state.fleet.declaration.defaults_version
+
+
 def convert_if_needed(
-    project: Project, target: Target, state: RingState, *, is_restore: bool, may_leave_data: bool
+    checkout: ProjectDirectory, target: Target, *, is_restore: bool, may_leave_data: bool
 ) -> RingState:
     """Give a project its first revision if it has none, and return the ring's state afterwards."""
-    if state.fleet.revision or project.service in state.list_foreign_services():
-        return state  # The plan names another owner.
-    assert target.logins is not None
-    ring, fleet = target.ring, target.machines.fleet
-    if _fetch_reports(project, target):
-        target.logins.lock_hosts_again()  # This waits for any command of Stead 0.5.0.
-        state = ring.fetch_state()
-    elif state.get_group(project.group).members:
-        cause = "already runs on these hosts, but was not deployed from this project"
-        raise ConflictError(project.service, cause, next=f"set another name in {fleet.source}")
-    else:
+    project, ring = checkout.project, target.ring
+    state = ring.fetch_state()
+    is_foreign = project.service in state.list_foreign_services()  # The plan names its owner.
+    if not (state.fleet.revision or is_foreign):
+        if _fetch_reports(project, target):
+            _convert(checkout, target, is_restore=is_restore, may_leave_data=may_leave_data)
+            state = ring.fetch_state()
+        elif state.get_group(project.group).members:
+            cause = "already runs on these hosts, but was not deployed from this project"
+            raise ConflictError(project.service, cause, next=f"set another name in {PROJECT_FILE}")
+    if not is_converting(state):
         return state
-    reports = _fetch_reports(project, target)
+    await_adopted_data(ring, state, target.setup.member_ids.values(), project.service)
+    return ring.fetch_state()
+
+
+def _convert(
+    checkout: ProjectDirectory, target: Target, *, is_restore: bool, may_leave_data: bool
+) -> None:
+    project, ring, fleet = checkout.project, target.ring, target.machines.fleet
+    assert target.logins is not None
+    target.logins.lock_hosts_again()  # This waits for any command of Stead 0.5.0.
+    state, reports = ring.fetch_state(), _fetch_reports(project, target)
     conversion = Conversion(fleet, state, reports)
-    conversion.check(is_restore=is_restore, may_leave_data=may_leave_data)
+    conversion.check(
+        is_restore=is_restore,
+        may_leave_data=may_leave_data,
+        known_generation=read_last_deployment(checkout.path, project.service).generation,
+    )
     if not conversion.is_isolated:
         refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
     records = _record_builds(project, target, conversion, reports)
@@ -72,8 +94,6 @@ def convert_if_needed(
         earlier_entries=pick_newest_report(reports).entries,
     )
     ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
-    await_adopted_data(ring, state, list(reports), project.service)
-    return ring.fetch_state()
 
 
 def _fetch_reports(project: Project, target: Target) -> dict[str, RecordedProject]:

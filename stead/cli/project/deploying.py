@@ -24,7 +24,7 @@ from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project import unfinished_restore
 from stead.cli.project.connecting import translate_for_ring
-from stead.cli.project.conversion import convert_if_needed
+from stead.cli.project.conversion import convert_if_needed, is_converting
 from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
@@ -44,7 +44,7 @@ from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConfigError, SteadError
+from steadlib.errors import ConfigError, ServiceError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.project_history import Command
@@ -98,14 +98,13 @@ def deploy(
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
-        state = target.ring.fetch_state()
+        is_restore = command == Command.RESTORE
         state = convert_if_needed(
-            project,
-            target,
-            state,
-            is_restore=command == Command.RESTORE,
-            may_leave_data=hosts.may_leave_data,
+            checkout, target, is_restore=is_restore, may_leave_data=hosts.may_leave_data
         )
+        has_same_hosts = state.fleet.declaration.hosts.keys() == connections.fleet.hosts.keys()
+        if is_restore and is_converting(state) and has_same_hosts:
+            state = _declare_backups(checkout, target, options, state)
         change.review(state)
         if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
@@ -153,6 +152,17 @@ def deploy(
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+
+
+def _declare_backups(
+    checkout: ProjectDirectory, target: Target, options: ApplyOptions, state: RingState
+) -> RingState:
+    """Complete a conversion with the running releases, so that the hosts can read the backups."""
+    options, binds = _pin_running_releases(checkout, options, state)
+    target.machines.fleet = translate_for_ring(checkout, state, binds)
+    with suppress(ServiceError):  # The restore may be what repairs the application.
+        apply_to_target(target, target.machines.fleet, options, state)
+    return target.ring.fetch_state()
 
 
 def _save_published_hosts(

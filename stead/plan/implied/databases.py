@@ -226,15 +226,12 @@ def _imply_access(inputs: Inputs, server: str, clients: Sequence[Client]) -> Ite
     if inputs.fleet.owner != FLEET_FILE:  # Its application has another role, even on one host.
         has_remote_clients = len(inputs.fleet.hosts) > 1
     # A server with closed ports always listens, so that a new host does not restart it.
-    listens_early = entry.spec.isolate and not _runs_on_loopback(inputs, server, clients[0].kind)
+    listens_early = entry.spec.isolate
+    if inputs.fleet.owner != FLEET_FILE and inputs.is_running(server):  # It keeps its address.
+        address = inputs.read_stored(server, (BACKING_SERVICES[clients[0].kind].listen_key,))
+        listens_early = not is_loopback(address or "127.0.0.1")
     if listens_early or is_replicated or has_remote_clients or len(inputs.hosts[server]) > 1:
         yield _listen_for_other_hosts(inputs, server, clients[0].kind)
-
-
-def _runs_on_loopback(inputs: Inputs, server: str, kind: str) -> bool:
-    """Return whether a project's server would have to restart to listen on other addresses."""
-    address = inputs.read_stored(server, (BACKING_SERVICES[kind].listen_key,)) or "127.0.0.1"
-    return inputs.fleet.owner != FLEET_FILE and inputs.is_running(server) and is_loopback(address)
 
 
 def _listen_for_other_hosts(inputs: Inputs, server: str, kind: str) -> Implied:

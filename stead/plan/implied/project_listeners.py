@@ -14,14 +14,15 @@ from ipaddress import ip_network
 from typing import Final
 
 from hart.runtime.postgresql_variant import POSTGRESQL
+from stead.hosts.network_rules import RANGES
+from stead.plan import network_plan
 from stead.plan.implied.database_logins import is_server
 from stead.plan.implied.inputs import Implied, Inputs
+from steadlib.http.loopback import is_loopback
 from supervisor.fleet.core.owners import FLEET_FILE, name_application
 
 LOOPBACK: Final = "127.0.0.1"
 HOST: Final = ("host",)
-# PostgreSQL's name for the networks of its host's interfaces, which include the tunnel's.
-ATTACHED_NETWORKS: Final = "samenet"
 
 
 def imply_listeners(inputs: Inputs) -> Iterator[Implied]:
@@ -35,6 +36,15 @@ def imply_listeners(inputs: Inputs) -> Iterator[Implied]:
     for name, service in inputs.fleet.services.items():
         if is_server(inputs, name, POSTGRESQL) and not service.spec.isolate:
             yield inputs.offer(name, {("clients",): _list_clients(inputs, application, name)})
+
+
+def listens_on_loopback(inputs: Inputs, name: str) -> bool:
+    """Return whether only the single host of a project can reach a service's port."""
+    if inputs.fleet.owner == FLEET_FILE or len(inputs.fleet.hosts) > 1 or name not in inputs.needs:
+        return False
+    if (chosen := inputs.read_chosen(name, HOST)) is not None:
+        return is_loopback(str(chosen))
+    return _needs_only_loopback(inputs, name)
 
 
 def _needs_only_loopback(inputs: Inputs, name: str) -> bool:
@@ -53,5 +63,6 @@ def _list_clients(inputs: Inputs, application: str, server: str) -> list[str]:
     addresses = {LOOPBACK, *(members[member_id].address for member_id in hosts)} - {""}
     clients = {str(ip_network(address.strip("[]"))) for address in addresses}
     if inputs.fleet.services[server].spec.private_network:
-        clients.add(ATTACHED_NETWORKS)
+        tunnel_range = network_plan.read_config(inputs.state).range
+        clients.update([str(tunnel_range)] if tunnel_range else RANGES)  # It is yet to be chosen.
     return sorted(clients)

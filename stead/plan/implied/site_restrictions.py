@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 
 from stead.missing_lines import MissingLine
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
+from stead.plan.implied.project_listeners import listens_on_loopback
 from stead.plan.renamed_sites import find_former_site
 from steadlib.errors import ConfigError
 from supervisor.fleet.core.declaration import ConfigScope
@@ -80,7 +81,7 @@ def _refuse_reopened_port(inputs: Inputs, name: str) -> None:
 def _require_closed_port(inputs: Inputs, name: str) -> None:
     service = inputs.fleet.services[name]
     site = service.site
-    if site.is_restricted and not _is_closed(service.spec):
+    if site.is_restricted and not (_is_closed(service.spec) or listens_on_loopback(inputs, name)):
         key = "password" if site.requires_password else NETWORKS_KEY
         raise ConfigError(
             inputs.locate(name),

@@ -92,7 +92,7 @@ def _name_saved_service(task: ListBackups | ReadSettings | Stage) -> str:
 
 def choose_repositories(own: Repositories, task: ReadSettings | Stage) -> Repositories:
     """Return a converted project's combined backups if only they can have what a task asks for."""
-    if (combined := own.find_combined(_name_saved_service(task))) is None:
+    if combined_backups.locate_beside(own.backups) is None:
         return own
     snapshots = own.list_snapshots()
     if task.backup_id:
@@ -103,16 +103,21 @@ def choose_repositories(own: Repositories, task: ReadSettings | Stage) -> Reposi
         starts = [item.at for item in snapshots]
         starts += (item.since for item in log_catalog.list_ranges(own.list_entries()))
         has_wish = task.has_own_backups or min(starts, default=inf) < (task.at or LATEST)
-    return own if has_wish else combined
+    return own if has_wish else own.find_combined(_name_saved_service(task)) or own
 
 
 def list_backups(task: ListBackups) -> Catalog:
     with _open_repositories(task) as repositories:
         snapshots, entries = repositories.list_snapshots(), repositories.list_entries()
-        ranges, earlier = log_catalog.list_ranges(entries), []
-        if (combined := repositories.find_combined(_name_saved_service(task))) is not None:
-            earlier = combined.list_snapshots()
-            ranges[:0] = log_catalog.list_ranges(combined.list_entries())
+        ranges, earlier, problem = log_catalog.list_ranges(entries), [], ""
+        try:
+            if (combined := repositories.find_combined(_name_saved_service(task))) is not None:
+                earlier = combined.list_snapshots()
+                ranges[:0] = log_catalog.list_ranges(combined.list_entries())
+        except SteadError as error:
+            if not snapshots:
+                raise
+            problem = str(error)  # It must not keep anybody from restoring the later backups.
     data = DataSet(name=task.service, directory=get_private_dir(ROOT, task.service))
     tests = data.read_state().tests
     rows = [
@@ -132,7 +137,8 @@ def list_backups(task: ListBackups) -> Catalog:
         )
         for snapshot in (*earlier, *snapshots)
     ]
-    return Catalog(backups=rows, log_ranges=[(item.since, item.until) for item in ranges])
+    periods = [(item.since, item.until) for item in ranges]
+    return Catalog(backups=rows, log_ranges=periods, problem=problem)
 
 
 def read_checkpoint(task: ReadCheckpoint) -> int:

@@ -231,6 +231,7 @@ class BackupRow(Struct, frozen=True, kw_only=True):
 class Catalog(Struct, frozen=True, kw_only=True):
     backups: list[BackupRow] = []
     log_ranges: list[tuple[float, float]] = []  # The periods in which any moment can be restored.
+    problem: str = ""  # Why the backups from before a project's conversion cannot be listed.
 
 
 class ListBackups(Task[Catalog], frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 
 import pytest
@@ -29,12 +30,10 @@ from tests.support.released.releases import PREVIOUS
 from tests.support.ring.operator_keys import write_key
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.cold, pytest.mark.timeout(1500)]
-HASH_BACKUPS = (
-    "cd /var/backups/stead; find greeter greeter.log -type f | sort | xargs sha256sum"
-    @ pytest.fixture
-)
+HASH_BACKUPS = "cd /var/backups/stead; find greeter greeter.log -type f | sort | xargs sha256sum"
 
 
+@pytest.fixture
 def old(ann, lab):
     """Return Ann's laptop before its upgrade."""
     ann.env[ENGINE_VARIABLE] = "fleet"
@@ -46,19 +45,23 @@ def read_pids(lab, host):
     return {row["service"]: row["pid"] for row in rows}
 
 
+def list_ring_keys(lab, host):
+    return lab.run(host, "ls /hab/cache/keys/*.sym.key").stdout
+
+
 def list_history(laptop, *options):
     rows = laptop.json("releases", *options)
     return [(row["number"], row["command"], row["release"], row["commit"]) for row in rows]
 
 
 @contextmanager
-def writing_orders(lab, host):
+def writing_orders(run_sql):
     """Insert rows in the background, and yield the output of each statement."""
     outputs, stop = [], threading.Event()
 
     def write():
         for number in count(1):
-            outputs.append(query(lab, host, f"INSERT INTO orders VALUES ({number})"))
+            outputs.append(run_sql(f"INSERT INTO orders VALUES ('{number}')"))
             if stop.wait(0.5):
                 return
 
@@ -95,7 +98,7 @@ def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab)
 
     with (
         lab.send_requests(host, DOMAIN, secure=False) as responses,
-        writing_orders(lab, host) as outputs,
+        writing_orders(partial(query, lab, host)) as outputs,
     ):
         ann.run("up", "--yes")
     assert (set(responses), set(outputs)) == ({"second cheerful"}, {""})
@@ -137,10 +140,18 @@ def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
     old.run("database", "shell", "--", "--command=CREATE TABLE orders AS SELECT 'tea' AS item")
     ann.folder = old.folder
     pids = read_pids(lab, hosts[0])
+    url = old.run("run", "printenv", "DATABASE_URL").stdout.strip()
+
+    def run_sql(statement):
+        """Open a new connection from the other host, through the server's firewall."""
+        script = f"PGCONNECT_TIMEOUT=10 stead pkg exec greeter/postgresql psql -XqAt '{url}'"
+        result = lab.run(hosts[1], script, statement)
+        return result.stdout + result.stderr
 
     with (
         lab.send_requests(hosts[1], DOMAIN) as responses,
         lab.send_requests(hosts[0], staging_domain) as staging_responses,
+        writing_orders(run_sql) as outputs,
     ):
         ann.run("up", "--env=staging", "--yes")
         assert read_pids(lab, hosts[0])["greeter"] == pids["greeter"]
@@ -152,9 +163,10 @@ def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
         assert converted[server] == pids[server]
     for host in hosts:
         assert not [name for name in read_pids(lab, host) if name.endswith(("backup", "archiver"))]
-    url = ann.run("--on", hosts[1], "run", "printenv", "DATABASE_URL").stdout.strip()
-    script = f"stead pkg exec greeter/postgresql psql -XqAt '{url}'"
-    assert lab.run(hosts[0], script, "TABLE orders").stdout == "tea\n"
+    assert set(outputs) == {""}
+    url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
+    assert run_sql("SELECT count(*) FROM orders") == f"{len(outputs) + 1}\n"
+    ann.run("rollback", "1")
     ann.run("status")
     ann.run("status", "--env=staging")
 
@@ -224,13 +236,14 @@ def test_a_project_whose_data_host_is_lost_before_its_conversion_is_restored(ann
     query(lab, host, "SET ROLE app; CREATE TABLE orders AS SELECT 'tea' AS item")
     old.run("backup")
     lab.power_off(host)
-    ann.folder = old.folder
+    ann.folder, ring_keys = old.folder, list_ring_keys(lab, survivor)
 
     ann.run("up", f"--host={survivor}", "--yes", code=Exit.UNAVAILABLE)
     assert "greeter-postgresql" not in read_pids(lab, survivor)
     ann.run("restore", f"--host={survivor}", "--yes")
     assert query(lab, survivor, "TABLE orders") == "tea"
     assert "greeter-archiver" not in read_pids(lab, survivor)
+    assert list_ring_keys(lab, survivor) != ring_keys  # The lost host cannot return.
     ann.run("status")
 
 

@@ -12,7 +12,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.conversion_messages import RecordedProject
 from supervisor.fleet.core.declaration_validation import validate
-from supervisor.fleet.core.project_record import Member, Record
+from supervisor.fleet.core.project_record import Deployment, Member, Record
 from supervisor.fleet.core.status_types import FleetHost
 from supervisor.fleet.planning_messages import GroupFacts
 
@@ -28,6 +28,7 @@ RECORD = Record(
         "b": Member(login="root@web2", member_id=WEB2),
     },
     data_host="a",
+    deployments=(Deployment(release=RELEASE),),
     servers={"postgresql": SERVER_RELEASE},
 )
 
@@ -48,14 +49,14 @@ SERVER_CONFIG = {
 }
 
 
-def convert(tmp_path, *, reporting=(WEB1, WEB2), reachable=(WEB1, WEB2), record=RECORD, specs=None):
+def convert(
+    tmp_path, *, reporting=(WEB1, WEB2), reachable=(WEB1, WEB2), record=RECORD, specs=None, **fields
+):
     project = parse('name = "shop"\nhosts = ["root@web1", "root@web2"]', "production")
     empty = RingState.build_empty("stead", "shop")
     groups = {
-        "shop.default": GroupFacts(config=dumps(CONFIG), good_release=RELEASE),
-        "shop-postgresql.default": GroupFacts(
-            config=dumps(SERVER_CONFIG), good_release=SERVER_RELEASE
-        ),
+        "shop.default": GroupFacts(config=dumps(CONFIG)),
+        "shop-postgresql.default": GroupFacts(config=dumps(SERVER_CONFIG)),
     }
     hosts = [
         FleetHost(name=key[0], member_id=key, is_reachable=key in reachable, is_supported=True)
@@ -65,7 +66,15 @@ def convert(tmp_path, *, reporting=(WEB1, WEB2), reachable=(WEB1, WEB2), record=
     loaded = {WEB1: SPECS, WEB2: specs or {"shop": SPECS["shop"]}}
     reports = {
         key: RecordedProject(
-            record=record, entries=(), specs=loaded[key], keys={}, has_generated_url=False
+            record=record,
+            entries=(),
+            specs=loaded[key],
+            keys={},
+            has_generated_url=False,
+            **{
+                "releases": {"shop": RELEASE, "shop-postgresql": SERVER_RELEASE},
+                **(fields if key == WEB2 else {}),
+            },
         )
         for key in reporting
     }
@@ -80,6 +89,7 @@ def test_the_services_keep_their_releases_and_hosts(tmp_path):
     roles = {key: host.roles for key, host in declaration.hosts.items()}
     assert roles == {"root@web1": ("web", "db"), "root@web2": ("web",)}
     assert declaration.protection.isolate
+    assert convert(tmp_path).is_isolated  # It needs no `isolate` in stead.toml.
 
 
 def test_only_the_derived_keys_become_those_of_the_file(tmp_path):
@@ -104,14 +114,26 @@ def test_a_lost_data_host_needs_a_decision_and_keeps_its_server(tmp_path):
 
 @pytest.mark.parametrize(
     "situation",
-    [{"reporting": [WEB1]}, {"record": replace(RECORD, unfinished_restore="stead restore")}],
+    [
+        {"reporting": [WEB1]},
+        {"record": replace(RECORD, unfinished_restore="stead restore")},
+        {"has_open_rollout": True},
+        {"newer_generation": 20260101},
+    ],
 )
-def test_an_unlisted_host_or_an_unfinished_restore_is_refused(tmp_path, situation):
+def test_an_unlisted_host_unfinished_work_or_outdated_data_is_refused(tmp_path, situation):
     with pytest.raises(ConflictError):
-        convert(tmp_path, **situation).check(is_restore=False, may_leave_data=True)
+        convert(tmp_path, **situation).check(is_restore=False, may_leave_data=False)
 
 
-def test_hosts_with_different_settings_are_refused(tmp_path):
-    conversion = convert(tmp_path, specs={"shop": f"{SPECS['shop']}\ndrain = 9"})
+@pytest.mark.parametrize(
+    "difference",
+    [
+        {"specs": {"shop": f"{SPECS['shop']}\ndrain = 9"}},
+        {"releases": {"shop": "shop/shop/2/20260102000000"}},
+    ],
+)
+def test_hosts_with_different_settings_or_releases_are_refused(tmp_path, difference):
+    conversion = convert(tmp_path, **difference)
     with pytest.raises(ConflictError):
         conversion.declare(NO_RECORDS, {})
