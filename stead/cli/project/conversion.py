@@ -81,7 +81,7 @@ def _convert(
     )
     if not conversion.is_isolated:
         refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
-    records = _record_builds(project, target, conversion, reports)
+    records = _record_builds(project, target, state, conversion, reports)
     declaration = conversion.declare(records, _fetch_needs(ring, conversion, reports))
     say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
     align_secrets(ring, conversion.list_shared_passwords(), state)
@@ -103,7 +103,11 @@ def _fetch_reports(project: Project, target: Target) -> dict[str, RecordedProjec
 
 
 def _record_builds(
-    project: Project, target: Target, conversion: Conversion, reports: Mapping[str, RecordedProject]
+    project: Project,
+    target: Target,
+    state: RingState,
+    conversion: Conversion,
+    reports: Mapping[str, RecordedProject],
 ) -> Records:
     """Return a build for each stored release, and the keys that have signed them."""
     texts = {name: text for report in reports.values() for name, text in report.keys.items()}
@@ -114,13 +118,13 @@ def _record_builds(
         if archives := target.machines.find_copy(release, []):
             signers &= {artifact.key for artifact in archives.artifacts}
         build = Build(sources="", release=release, keys=tuple(sorted(signers)))
-        builds.append(_identify_server(project, target, build))
+        builds.append(_identify_server(project, target, state, build))
     needed = sorted({name for build in builds for name in build.keys})
     keys = {name: DeployerKey(texts[name], owners[name]) for name in needed}
     return Records(builds=tuple(builds), keys=keys)
 
 
-def _identify_server(project: Project, target: Target, build: Build) -> Build:
+def _identify_server(project: Project, target: Target, state: RingState, build: Build) -> Build:
     """Give a server's build the hash of the plan that continues it, so that it is not replaced."""
     store, fleet = target.machines.own_depot, target.machines.fleet
     assert isinstance(store, HostStore)
@@ -130,7 +134,7 @@ def _identify_server(project: Project, target: Target, build: Build) -> Build:
         return build
     package, *_ = host.call(ListIncludedPackages([build.release]))
     plan = parse_plan(converted_servers.choose_plan(package) or name, fleet.directory, fleet.source)
-    sources = read_sources(plan, fleet.origin, package.target, ())
+    sources = read_sources(plan, fleet.origin, state.members[host.member_id].system.target, ())
     local_hash = "" if package.has_older_plan else sources.local_hash
     return replace(build, sources=sources.key, local_hash=local_hash)
 
