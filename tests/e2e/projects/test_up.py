@@ -14,6 +14,7 @@ import time
 
 import pytest
 
+from tests.support.lab.backup_paths import locate_private_dir
 from tests.support.lab.deployments import (
     DOMAIN,
     FAST_ROLLOUT,
@@ -144,9 +145,8 @@ def check_variables_roll_out(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
 def check_secrets_do_not_leak(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
     """No secret or key may appear in the output, the checkout, the logs or a readable file."""
     ann.stead("backup")
-    keys = lab.run(
-        hosts[0], "tail -qn 1 /hab/cache/keys/*.sym.key; echo; cat /hab/projects/greeter/backup.key"
-    ).stdout.split()
+    keys = lab.run(hosts[0], "tail -qn 1 /hab/cache/keys/*.sym.key").stdout.split()
+    keys += lab.run(hosts[0], f"cat {locate_private_dir()}/backup.key").stdout.split()
     keys += lab.run(
         hosts[0], "sed -n 2p /hab/svc/web-server/data/certificates/*/privkey.pem"
     ).stdout.split()
@@ -166,7 +166,8 @@ def check_secrets_do_not_leak(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
         assert "COMMAND=" in logs, "the logs must include sudo's command lines"
         assert not [secret for secret in (SECRET, *keys) if secret in logs]
         directories = (
-            "/hab/svc /hab/sup /hab/projects /hab/cache /etc /tmp /var/backups /var/log /home"
+            "/hab/svc /hab/sup /hab/projects /hab/service-data /hab/cache /etc /tmp /var/backups "
+            "/var/log /home"
         )
         assert lab.run(host, f"{search} {directories}", patterns).stdout, (
             "the search must work for root"
