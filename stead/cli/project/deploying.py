@@ -7,7 +7,7 @@ The second one has the servers that the plan binds, and the choices that the rin
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import redirect_stdout, suppress
 from typing import cast
 
@@ -112,7 +112,7 @@ def deploy(
             options = replace(options, clone=find_clone(path, undo_policy))
         clone = options.clone
         if hosts.keeps_releases:
-            options, binds = _pin_running_releases(checkout, options, state)
+            options, binds = _pin_running_releases(checkout, options, state, change.lost_data)
             author = get_deployer_name(checkout.path)
             options = replace(options, command=Command(command), author=author)
         else:
@@ -136,10 +136,10 @@ def deploy(
             state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
-            if adjust is None and change.departure and change.departure.lost_data:
+            if adjust is None and change.lost_data:
                 publishing = replace(options, wait_s=0)
                 _apply_with_required_values(checkout, target, fleet, publishing, state)
-                accept_missing_data(target.ring, change.departure.lost_data, options.wait_s)
+                accept_missing_data(target.ring, change.lost_data, options.wait_s)
                 apply_to_target(target, fleet, replace(options, rotated_secrets=()))
             else:
                 _apply_with_required_values(checkout, target, fleet, options, state)
@@ -166,17 +166,19 @@ def _save_published_hosts(
 
 
 def _pin_running_releases(
-    checkout: ProjectDirectory, options: ApplyOptions, state: RingState
+    checkout: ProjectDirectory, options: ApplyOptions, state: RingState, lost: Collection[str]
 ) -> tuple[ApplyOptions, tuple[str, ...]]:
     """Return the options that keep what runs, and the names of the application's binds.
 
     After a failed deployment, that is not what the ring declares. The revision gets no commit,
-    because the releases are not built from this checkout.
+    because the releases are not built from this checkout. The package of a server whose data is
+    `lost` may be lost too, so that one can be built again.
     """
     project, declaration = checkout.project, state.fleet.declaration
     pinned = {
         name: state.get_group(state.get_declared_group(name)).good_release or release
         for name, release in declaration.list_built_releases().items()
+        if name == project.service or name not in lost
     }
     spec = state.get_group(project.group).spec or declaration.services[project.service].spec
     binds = tuple(bind.name for bind in parse_spec(spec).binds)

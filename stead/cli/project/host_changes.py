@@ -63,6 +63,11 @@ class HostChange:
         self._silent_entries: list[str] = []  # The hosts that were lost earlier, and still are.
         self.departure: Departure | None = None
 
+    @property
+    def lost_data(self) -> tuple[str, ...]:
+        """The services whose only data is on a lost host."""
+        return self.departure.lost_data if self.departure else ()
+
     def prepare(self, options: ApplyOptions) -> None:
         """Find the project's ring, and check a change of its hosts. Call this before the setup."""
         connections = self._connections
