@@ -17,7 +17,7 @@ def test_a_project_moves_with_its_secrets_and_spares_another_project(ann: Laptop
     alias = first.removeprefix("deploy@")
     with (lab.folder / "ssh_config").open("a") as config:
         config.write(f"Host {alias}\n  User deploy\n")
-    ann.create("greeter", f'{FAST_ROLLOUT}memory = "200MiB"\n').env[ENGINE_VARIABLE] = "fleet"
+    ann.create("greeter", FAST_ROLLOUT).env[ENGINE_VARIABLE] = "fleet"
     ann.stead("up", f"--host={alias}", f"--domain={DOMAIN}", "--certificates=none")
     # The application quotes this secret when it crashes, and the rollback then drops it.
     assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood", code=Exit.SERVICE_FAILED)
