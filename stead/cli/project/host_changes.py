@@ -66,6 +66,11 @@ class HostChange:
         ] = []  # The lost hosts that a restore's new ring replaces.
         self.departure: Departure | None = None
 
+    @property
+    def lost_data(self) -> tuple[str, ...]:
+        """The services whose only data is on a lost host."""
+        return self.departure.lost_data if self.departure else ()
+
     def prepare(self, options: ApplyOptions) -> None:
         """Find the project's ring, and check a change of its hosts. Call this before the setup."""
         connections = self._connections
