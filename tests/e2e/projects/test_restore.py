@@ -250,19 +250,20 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     options = [f"--from={tmp_path / 'copy'}"] if is_first_down else []
     output = ann.stead("restore", f"--host={second}", "--yes", *options)
     assert uses_fleet_engine() or "that are not in any backup: thumbnail" in output
-    assert re.search("have had access to these secrets.*STRIPE_KEY", output)
-    # Expelling the old host from the cluster is suggested only if that host is unreachable.
-    assert bool(re.search("stead (ring expel|host remove --forget)", output)) is is_first_down
+    # Only an unreachable host keeps its secrets, and may have to be stopped later.
+    assert bool(re.search("keeps these secrets.*STRIPE_KEY", output)) is is_first_down
+    assert ("stead host remove --forget" in output) is is_first_down
     assert "web1" not in lab.run(second, "stead config secret-readers greeter.default").stdout
     assert read_test_data(lab, second) == "fine ['saved']"
     password = ann.run("run", "printenv", "POSTGRESQL").stdout.strip()
     login = f"PGPASSWORD={password} stead pkg exec greeter/postgresql psql -XAt -h 127.0.0.1 -U app"
     assert lab.run(second, login, "SELECT text FROM notes").stdout == "saved\n"
     if is_first_down:
-        assert f"stead host remove --forget {first}" in ann.stead("status", code=Exit.PROBLEM_FOUND)
         lab.power_on(first)
+        lab.run(first, "stead sup status --wait 90")
+        assert first in ann.stead("status", code=Exit.PROBLEM_FOUND)
         ann.stead("up", "--yes")
-        assert lab.run(first, "systemctl is-enabled stead").stdout == "disabled\n"
+        assert lab.run(first, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
         assert read_test_data(lab, second) == "fine ['saved']"
     assert ann.json("status")["problems"] == []
 
@@ -418,7 +419,8 @@ def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop
 
     def delete_data(service: str, first_command: str = "true") -> None:
         test = f"test -e /hab/projects/greeter/had-files-{service}"
-        until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
+        if not uses_fleet_engine():  # That engine has noticed them since the backup.
+            until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
         lab.run_checked(host, f"{first_command}; find /hab/svc/{service}/data -mindepth 1 -delete")
 
     delete_data("greeter-postgresql", "stead svc stop greeter-postgresql")
