@@ -240,9 +240,9 @@ class BackupPreparation:
         fleet = self._provide(fleet, key, fleet.declared_backups.services)
         if fleet.owner != FLEET_FILE and not self._is_dry_run:
             backup_keys.save_new_key(fleet.backup_name, key)
-            if format_location(fleet.backups.place) == DEFAULT_LOCATION:
+            if format_location(fleet.backups.place) == DEFAULT_LOCATION and len(fleet.hosts) == 1:
                 say(
-                    f"each host keeps its backups in {DEFAULT_LOCATION}, where they are lost with "
+                    f"the host keeps the backups in {DEFAULT_LOCATION}, where they are lost with "
                     f"it; to store them elsewhere, set backup-to in {fleet.source}"
                 )
         return fleet

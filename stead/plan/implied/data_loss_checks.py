@@ -13,7 +13,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
-from hart.runtime.local_files import SQLITE_FILE, describe_split
+from hart.runtime.database_url import URL_BIND
+from hart.runtime.local_files import SQLITE_FILE, describe_split, select_used_paths
 from stead.missing_lines import MissingLine
 from stead.plan.data_and_backups import list_services_with_data, name_package
 from stead.plan.implied.inputs import Inputs
@@ -64,7 +65,7 @@ def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
             continue
         if choose_share(fleet, name) or find_declared_share(inputs.state, name):
             continue
-        paths = inputs.needs[name].local_files if name in inputs.needs else ()
+        paths = _list_used_files(inputs, name)
         alternative = "store the data in a database server or an object store"
         if package == "postgresql":
             alternative = 'replicate it with topology = "leader"'
@@ -86,6 +87,15 @@ def _find_split_data(inputs: Inputs) -> Iterator[MissingLine]:
             reason=f"{name} {describe_split(paths or ['its data directory'], count)}",
             alternative=alternative if fleet.owner == FLEET_FILE else _advise_project(paths),
         )
+
+
+def _list_used_files(inputs: Inputs, name: str) -> list[str]:
+    """Return a package's data paths, without the SQLite files that DATABASE_URL replaces."""
+    fleet = inputs.fleet
+    binds = (bind for bind in fleet.services[name].spec.binds if bind.name == URL_BIND)
+    servers = {bind.group.partition(".")[0] for bind in binds}.intersection(fleet.services)
+    paths = inputs.needs[name].local_files if name in inputs.needs else ()
+    return select_used_paths(paths, [name_package(fleet, server) for server in servers])
 
 
 def _advise_project(paths: Sequence[str]) -> str:

@@ -19,7 +19,7 @@ from tests.support.lab.laptop import Laptop
 from tests.support.waiting import DEADLINE_S, until
 
 UPLOADS_DIR = "/hab/svc/greeter/data/uploads"
-# `stead restore` prints these messages. Until the second, an interruption leaves the data as it was.
+# `stead restore` prints these messages. Until the second, an interruption changes no data.
 BEFORE_COMMIT = "plan for the project" if uses_fleet_engine() else "restoring the settings"
 AFTER_COMMIT = "published revision" if uses_fleet_engine() else "the data is restored"
 POSTGRESQL = (
