@@ -25,6 +25,7 @@ from stead.hosts.local_backup_keys import (
     save_local_key,
 )
 from steadlib.cli.console import say
+from steadlib.errors import DeniedError
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 
 
@@ -69,6 +70,15 @@ def can_keep_new_key(fleet: FleetFile) -> bool:
 def refuse_if_new_key_would_be_lost(fleet: FleetFile) -> None:
     if not can_keep_new_key(fleet):
         raise build_unkept_key_error(fleet.owner or fleet.name)
+
+
+def refuse_without_earlier_key(fleet: FleetFile, *, is_restore: bool) -> None:
+    """Refuse a project whose hosts are lost, if it needs their key. A new one would not fit."""
+    if is_restore or not can_keep_new_key(fleet):
+        advice = advise_key(fleet.backup_name)
+        if not is_restore:
+            advice = f"to continue with its data, run stead restore, and {advice}"
+        raise DeniedError(f"the backup key of {fleet.owner}", "is not on this machine", next=advice)
 
 
 def save_new_key(fleet: str, key: str) -> None:

@@ -206,7 +206,6 @@ class BackupPreparation:
     def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
-            self._refuse_existing_backups()
             backup_keys.refuse_if_new_key_would_be_lost(self._fleet)
         *preferred, last = candidates or [generate_key()]
         for key in preferred:
@@ -218,20 +217,6 @@ class BackupPreparation:
         if not candidates and not self._is_dry_run:
             backup_keys.save_new_key(fleet.backup_name, last)
         return fleet
-
-    def _refuse_existing_backups(self) -> None:
-        """Keep a project that has no key from being told to create one, which would not fit."""
-        fleet = self._fleet
-        if fleet.owner == FLEET_FILE or backup_keys.can_keep_new_key(fleet):
-            return
-        if self._inputs.state.fleet.declaration.services:
-            return
-        name = name_application(fleet.owner)
-        location = Location(
-            place=fleet.backups.place, key=generate_key(), access=self._obtain_access()
-        )
-        for host in self._choose_hosts(name):
-            self._inspect(name, location, host, dry_run=True)
 
     def _provide_all(self, key: str) -> FleetWithBackups:
         fleet = declare_backups(
@@ -330,11 +315,8 @@ class BackupPreparation:
             return sorted(filter(inputs.state.is_reachable, candidates))
         return list(filter(None, [inputs.choose_contact(candidates)]))
 
-    def _inspect(
-        self, service: str, location: Location, host: str, *, dry_run: bool = False
-    ) -> NewestBackup | None:
-        dry_run = dry_run or self._is_dry_run
-        request = InspectBackups(service=service, location=location, dry_run=dry_run)
+    def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
+        request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
         try:
             return self._ring.send_to(host, request)
         except DeniedError as error:

@@ -35,6 +35,7 @@ from stead.plan.ring_state import RingState
 from stead.project.up import Result
 from steadlib.cli.console import say
 from steadlib.errors import BuildError, ConflictError, DeniedError, ServiceError, UsageError
+from supervisor.fleet.core.project_history import Command
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
@@ -90,7 +91,7 @@ class Restore:
             is_restore=True,
             job_wait_s=self._wish.job_wait_s,
         )
-        options = deploying.build_options(builds, yes=self._yes)
+        options = replace(deploying.build_options(builds, yes=self._yes), command=Command.RESTORE)
         return deploying.deploy(
             checkout, options, force=self._force, command="restore", hosts=hosts, adjust=adjust
         )

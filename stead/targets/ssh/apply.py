@@ -13,7 +13,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stead.apply.backup_keys import list_available_keys, refuse_if_new_key_would_be_lost
+from stead.apply.backup_keys import (
+    list_available_keys,
+    refuse_if_new_key_would_be_lost,
+    refuse_without_earlier_key,
+)
 from stead.apply.confirmation import confirm_if_needed
 from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
@@ -44,6 +48,7 @@ from steadlib.errors import SteadError
 from supervisor.base.control.messages import Request
 from supervisor.fleet.core.depot_access import DEPOT_ROLE
 from supervisor.fleet.core.owners import FLEET_FILE, describe_subject
+from supervisor.fleet.core.project_history import Command
 
 
 class SshRing(Ring):
@@ -192,11 +197,14 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
             plan_new_ring(fleet, options, hostnames)
         # A new fleet generates its backup key on this machine, which a CI job would discard.
         needs_key = bool(fleet.backups.place) and not options.dry_run
+        replacement = _plan_replacement(setup, options)
         if needs_key and not list_available_keys(fleet.backup_name):
+            if options.command is Command.RESTORE or (replacement and not is_complete):
+                refuse_without_earlier_key(fleet, is_restore=options.command is Command.RESTORE)
             refuse_if_new_key_would_be_lost(fleet)
-        lines[:0] = setup.plan_replacement()
+        lines[:0] = replacement
     elif not is_complete and state is not None and not state.fleet.revision:
-        lines[:0] = setup.plan_replacement()  # The project is new to this ring.
+        lines[:0] = _plan_replacement(setup, options)  # The project is new to this ring.
     elif is_complete and state is not None and state.fleet.revision:
         review_file(fleet, state, HostSetup(hostnames=hostnames), is_rollback=options.is_rollback)
     if options.dry_run:
@@ -214,6 +222,11 @@ def set_up_hosts(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
     confirm_if_needed([*reverted_changes, *lines], options)
     setup.run()
     return lines
+
+
+def _plan_replacement(setup: Setup, options: ApplyOptions) -> list[PlanLine]:
+    lines = setup.plan_replacement()  # This also refuses an earlier host that still runs.
+    return [] if options.command is Command.RESTORE else lines  # A restore brings the data.
 
 
 def read_ring(setup: Setup) -> RingState | None:

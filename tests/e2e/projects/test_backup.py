@@ -123,7 +123,7 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
         "a fresh deployment must not overwrite the existing backups"
     )
     assert "--key FILE" in bob.stead("restore", f"--host={new_host}", code=Exit.DENIED)
-    bob.stead("restore", "--yes", f"--key={ann.home / name_key_file()}")
+    bob.stead("restore", f"--host={new_host}", "--yes", f"--key={ann.home / name_key_file()}")
     result = bob.run(
         "run",
         "sh",
