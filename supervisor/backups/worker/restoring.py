@@ -434,6 +434,7 @@ def _build_other_kind_error(service: str) -> ConflictError:
 
 def require_complete(task: Stage, staged: StagedBackup, backup: Snapshot | None) -> None:
     problems = staged.list_problems(is_complete=backup is None or backup.is_complete)
+    problems[:1] = [f"when this backup was made: {problem}" for problem in problems[:1]]
     if (gaps := [*problems, *staged.differences]) and not task.allows_differences:
         remedy = f"run stead restore --service {task.service}" if task.source is None else "add"
         raise ConflictError(
