@@ -27,6 +27,12 @@ from stead.hosts.local_backup_keys import (
 from steadlib.cli.console import say
 from steadlib.errors import DeniedError
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
+from supervisor.model.backups.source_paths import name_combined_repository
+
+
+def _name_key_file(fleet: str) -> str:
+    """Return the name of the file with an owner's keys. A project's is that of its application."""
+    return name_combined_repository(fleet) or name_directory(fleet)
 
 
 def _derive(fleet_key: str, purpose: str) -> str:
@@ -50,10 +56,10 @@ def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
     supplied = read_supplied_keys()
     if is_of_project(fleet):  # The variable may also have the contents of the project's key file.
         derived = [_derive(key, f"project {fleet}") for key in supplied]
-        return list(dict.fromkeys([*derived, *supplied, *read_local_keys(name_directory(fleet))]))
+        return list(dict.fromkeys([*derived, *supplied, *read_local_keys(_name_key_file(fleet))]))
     if supplied:
         return supplied
-    stored = filter(None, [stack_key, *read_local_keys(name_directory(fleet))])
+    stored = filter(None, [stack_key, *read_local_keys(_name_key_file(fleet))])
     return list(dict.fromkeys(stored))
 
 
@@ -82,16 +88,16 @@ def refuse_without_earlier_key(fleet: FleetFile, *, is_restore: bool) -> None:
 
 
 def save_new_key(fleet: str, key: str) -> None:
-    if key in read_local_keys(name_directory(fleet)):
+    if key in read_local_keys(_name_key_file(fleet)):
         return
-    save_local_key(name_directory(fleet), key)
-    path = get_backup_keys_path(name_directory(fleet))
+    save_local_key(_name_key_file(fleet), key)
+    path = get_backup_keys_path(_name_key_file(fleet))
     reason = "" if is_of_project(fleet) else ", as no host has it"
     say(f"saved the backup key to {path}; keep a copy in a safe place{reason}")
 
 
 def advise_key(fleet: str) -> str:
-    path = get_backup_keys_path(name_directory(fleet))
+    path = get_backup_keys_path(_name_key_file(fleet))
     if is_of_project(fleet):
         return (
             f"set {KEY_VARIABLE} to the contents of backup-keys/{path.name} from a machine that "

@@ -4,7 +4,7 @@ In [fleet], `backup-to` is the *location* and `backup-at` the schedule. The flee
 location `s3://bucket/backups` stores its backups at the *place* `s3://bucket/backups/shop.fleet`.
 
 Projects share a ring, so their *backup name* is that of their owner, as in `shop.staging.project`.
-A fleet's is the name of its ring. The place and the key file are named after it.
+A fleet's is the name of its ring. The place is named after it.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def is_of_project(backup_name: str) -> bool:
 
 
 def name_directory(backup_name: str) -> str:
-    """Return the name of an owner's directory at a location, and that of its key file."""
+    """Return the name of an owner's directory at a location."""
     return backup_name if is_of_project(backup_name) else backup_name + PLACE_SUFFIX
 
 

@@ -58,7 +58,7 @@ def test_a_project_is_restored_on_its_host_and_from_a_copy_on_a_new_one(
     restore = ("restore", f"--host={new_host}", f"--from={copy}", "--yes")
     lab.power_off(old_host)
     bob.stead(*restore, code=Exit.DENIED)
-    key_file = ann.home / "data/stead/backup-keys/greeter.project"
+    key_file = ann.home / "data/stead/backup-keys/greeter"
     assert bob.json(*restore, f"--key={key_file}")["backup"] == backup["id"]
     assert read(bob) == ["first", "first-token"]
     bob.stead("backup")

@@ -7,7 +7,7 @@ from stead.cli.project.engine import uses_fleet_engine
 
 def name_key_file(project: str = "greeter") -> str:
     """Return the path of a project's backup key, below a laptop's home."""
-    return f"data/stead/backup-keys/{project}{'.project' if uses_fleet_engine() else ''}"
+    return f"data/stead/backup-keys/{project}"
 
 
 def name_repository(server: str = "") -> str:
