@@ -37,9 +37,7 @@ HASH_BACKUPS = "cd /var/backups/stead; find greeter greeter.log -type f | sort |
 def old(ann, lab):
     """Return Ann's laptop before its upgrade."""
     ann.env[ENGINE_VARIABLE] = "fleet"
-    laptop = OldLaptop(lab, build_released(PREVIOUS), ann.home)
-    laptop.uses_cached_servers = True
-    return laptop
+    return OldLaptop(lab, build_released(PREVIOUS), ann.home)
 
 
 def read_pids(lab, host):

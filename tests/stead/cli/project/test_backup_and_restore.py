@@ -167,7 +167,7 @@ def test_a_machine_without_the_key_gets_it_from_the_hosts(project, tmp_path):
     project.location, project.hosts = DEFAULT_LOCATION, {"h1": ["web", "db"]}
     project.up()
 
-    assert local_backup_keys.read_local_keys("shop.project") == [key]
+    assert local_backup_keys.read_local_keys("shop") == [key]
     assert project.read_json("backup", "--test")["place"] == DEFAULT_LOCATION
     assert project.read_json("backup", "--list")
 
