@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
+from hart.runtime.redis_durability import REDIS
 from stead.apply.packages import converted_servers
 from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.source_hash import read_sources
@@ -81,8 +82,9 @@ def _convert(
     )
     if not conversion.is_isolated:
         refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
+    needs = _fetch_needs(ring, conversion, reports)
     records = _record_builds(project, target, state, conversion, reports)
-    declaration = conversion.declare(records, _fetch_needs(ring, conversion, reports))
+    declaration = conversion.declare(_mark_lossy_redis(records, needs), needs)
     say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
     align_secrets(ring, conversion.list_shared_passwords(), state)
     request = PublishFleet(
@@ -137,6 +139,19 @@ def _identify_server(project: Project, target: Target, state: RingState, build: 
     sources = read_sources(plan, fleet.origin, state.members[host.member_id].system.target, ())
     local_hash = "" if package.has_older_plan else sources.local_hash
     return replace(build, sources=sources.key, local_hash=local_hash)
+
+
+def _mark_lossy_redis(records: Records, needs: Mapping[str, PackageNeeds]) -> Records:
+    """Let `--refresh` replace a Redis that lacks the setting `durable`, as one with an older plan."""
+    lossy = {
+        item.release
+        for item in needs.values()
+        if Ident.parse(item.release).name == REDIS and not item.can_be_durable
+    }
+    builds = (
+        replace(item, local_hash="") if item.release in lossy else item for item in records.builds
+    )
+    return replace(records, builds=tuple(builds))
 
 
 def _fetch_needs(

@@ -18,7 +18,7 @@ from stead.files.fleet_file import FleetFile
 from stead.missing_lines import MissingLine
 from stead.plan.implied.inputs import Implied, Inputs
 from stead.plan.ring_state import RingState
-from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.owners import FLEET_FILE, format_command
 
 
 def imply_durability(inputs: Inputs) -> Iterator[Implied]:
@@ -40,19 +40,29 @@ def find_durability_lines(inputs: Inputs) -> Iterator[MissingLine]:
         is_rebuilt = inputs.needs[name].can_be_durable
         is_decided = accepts_lost_writes(chosen) or inputs.read_stated(name, (DURABLE_KEY,))
         if not (is_rebuilt or is_decided or service.data.is_disposable):
-            yield MissingLine(
-                table=f'config."{inputs.get_group(name)}"',
-                line=f"{DURABLE_KEY} = true",
-                reason=f"{name} loses its latest writes in a crash, and the fix restarts it once",
-                alternative=f"{DURABLE_KEY} = false to keep it as it is",
-            )
+            yield _build_line(inputs, name)
+
+
+def _build_line(inputs: Inputs, name: str) -> MissingLine:
+    reason = f"{name} loses its latest writes in a crash, and the fix restarts it once"
+    if inputs.fleet.owner == FLEET_FILE:
+        return MissingLine(
+            table=f'config."{inputs.get_group(name)}"',
+            line=f"{DURABLE_KEY} = true",
+            reason=reason,
+            alternative=f"{DURABLE_KEY} = false to keep it as it is",
+        )
+    # A project's file has no [config] table.
+    refresh = format_command(inputs.fleet.owner, "up --refresh")
+    keep = f"sudo stead config apply {name} {DURABLE_KEY}=false"
+    advice = f"run {refresh} (or, to keep it as it is, run on its host: {keep})"
+    return MissingLine(line="", reason=reason, alternative=advice)
 
 
 def needs_durable_release(fleet: FleetFile, state: RingState, name: str) -> bool:
     """Return whether the file asks for durability that the service's release does not offer."""
     config = fleet.desired.config.get(fleet.services[name].spec.service_group, {})
-    is_wanted = config.get(DURABLE_KEY) is True or fleet.owner != FLEET_FILE  # It has no [config].
-    return is_wanted and _lacks_setting(fleet, state, name)
+    return config.get(DURABLE_KEY) is True and _lacks_setting(fleet, state, name)
 
 
 def _lacks_setting(fleet: FleetFile, state: RingState, name: str) -> bool:

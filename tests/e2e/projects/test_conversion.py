@@ -62,7 +62,7 @@ def writing_orders(run_sql):
     def write():
         for number in count(1):
             outputs.append(run_sql(f"INSERT INTO orders VALUES ('{number}')"))
-            if stop.wait(0.5):
+            if stop.wait(1):
                 return
 
     (thread := threading.Thread(target=write)).start()
@@ -100,7 +100,9 @@ def test_a_project_with_databases_and_uploads_converts_under_load(ann, old, lab)
         lab.send_requests(host, DOMAIN, secure=False) as responses,
         writing_orders(partial(query, lab, host)) as outputs,
     ):
-        ann.run("up", "--yes")
+        ann.run("up", "--yes", code=Exit.CONFLICT)  # Only a restart would make this Redis durable.
+        lab.run_checked(host, "stead config apply greeter-redis durable=false")
+        ann.run("up")
     assert (set(responses), set(outputs)) == ({"second cheerful"}, {""})
     assert query(lab, host, "SELECT count(*) FROM orders") == str(len(outputs) + 1)
     converted = read_pids(lab, host)
