@@ -142,7 +142,7 @@ def _identify_server(project: Project, target: Target, state: RingState, build: 
 
 
 def _mark_lossy_redis(records: Records, needs: Mapping[str, PackageNeeds]) -> Records:
-    """Let `--refresh` replace a Redis that lacks the setting `durable`, as one with an older plan."""
+    """Let `--refresh` replace a Redis that lacks the setting `durable`."""
     lossy = {
         item.release
         for item in needs.values()
