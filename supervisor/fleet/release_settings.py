@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 
 from hart.config.declared_types import convert_to_declared_types
 from hart.config.layers import merge
-from hart.config.schema import Problem, Schema
+from hart.config.schema import Problem
 from hart.metafiles import Metadata
 from hart.toml import dumps, loads
 from steadlib.errors import ConfigError, SteadError
@@ -24,6 +24,7 @@ from supervisor.model.groups.web_table import WEB_KEY, has_web_table, without_we
 from supervisor.model.lifecycle.processes import parse_processes
 from supervisor.model.spec.spec import ServiceSpec, check_binds
 from supervisor.model.template_rendering.disclosure import exported_ports, parse_port
+from supervisor.model.template_rendering.package_schema import load_schema
 
 # The configuration keys that may hold the address on which a service listens.
 ADDRESS_KEYS: Final = ("listen", "bind", "address", "host")
@@ -59,8 +60,7 @@ class ReleaseSettings:
     def __init__(self, metadata: Metadata) -> None:
         self.metadata = metadata
         self.defaults = loads(metadata.default_config, thing="default.toml")
-        subject = f"config.schema.json of {metadata.ident}"
-        self.schema = Schema.load(metadata.schema, thing=subject) if metadata.schema else None
+        self.schema = load_schema(metadata)
 
     @property
     def default_addresses(self) -> dict[str, str]:

@@ -19,7 +19,6 @@ from typing import Final
 from msgspec import structs
 
 from hart.config.layers import host_layers, layered
-from hart.config.schema import Schema
 from hart.config.schema_messages import name
 from hart.config.secret_names import is_session_key
 from hart.config.secret_reference import references
@@ -47,6 +46,7 @@ from supervisor.model.spec.spec import (
     ServiceSpec,
     validate_service_name,
 )
+from supervisor.model.template_rendering.package_schema import load_schema
 from supervisor.ring.lookup import find_member
 
 PORT_ATTEMPTS_MAX: Final = 200  # The number of ports to try, counting up from the default port.
@@ -224,9 +224,8 @@ def find_unset_secrets(host: Host, group: ServiceGroup, package: InstalledPackag
 
     Without them, the application would use the defaults in its source code, which anyone can read.
     """
-    if not package.metadata.schema:
+    if (schema := load_schema(package.metadata)) is None:
         return []
-    schema = Schema.load(package.metadata.schema, thing=f"config.schema.json of {package.ident}")
     layers = host_layers(
         package.ident,
         package.metadata.default_config,

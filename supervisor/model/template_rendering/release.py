@@ -77,6 +77,7 @@ from supervisor.model.template_rendering.core.context import TemplateData, colle
 from supervisor.model.template_rendering.core.inputs import RenderInputs
 from supervisor.model.template_rendering.core.membership import select_membership_paths
 from supervisor.model.template_rendering.hook_names import balancer_kind
+from supervisor.model.template_rendering.package_schema import load_schema
 from supervisor.model.template_rendering.secret_values import (
     NO_SECRETS,
     SecretValues,
@@ -276,11 +277,7 @@ def prepare_release(
     drain = parse_drain_settings(settings, thing=source_name)
     timeouts = parse_timeouts(settings.get("timeouts", {}), subject=source_name)
     default_config = _read_default_config(package, config_from)
-    schema = (
-        Schema.load(metadata.schema, thing=f"config.schema.json of {package.ident}")
-        if metadata.schema
-        else None
-    )
+    schema = load_schema(metadata)
     processes = parse_processes(settings, new_privileges=spec.new_privileges, subject=source_name)
     membership_paths = select_membership_paths(
         templates.templates,

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from hart.config.declared_types import convert_to_declared_types
-from hart.config.layers import Schema, host_layers, layered
+from hart.config.layers import host_layers, layered
 from hart.installed.tree import InstalledPackage
 from hart.runtime.database_url import URL_BIND
 from hart.runtime.package_view import PackageView
@@ -28,6 +28,7 @@ from supervisor.model.template_rendering.core.binds import get_visible_census
 from supervisor.model.template_rendering.core.context import TemplateData
 from supervisor.model.template_rendering.core.inputs import compute_render_inputs
 from supervisor.model.template_rendering.core.membership import build_membership
+from supervisor.model.template_rendering.package_schema import load_schema
 from supervisor.model.template_rendering.release import (
     PreparedRelease,
     RenderHost,
@@ -232,7 +233,6 @@ def read_exports(
         layers.append(("group", document.parse_table(spec.service_group)))
     cfg, _ = layered(layers)
     refuse_non_finite(cfg, str(spec.service_group))
-    if metadata.schema:
-        schema = Schema.load(metadata.schema, thing=f"config.schema.json of {package.ident}")
+    if (schema := load_schema(metadata)) is not None:
         cfg = convert_to_declared_types(cfg, schema)
     return context.collect_exports(metadata, cfg)
