@@ -1,7 +1,7 @@
 """Declare a project that Stead 0.5.0 has deployed, exactly as it runs. This is a pure function.
 
-That declaration becomes the project's first revision, which changes no process. It takes nothing
-from stead.toml, so the file follows as an ordinary change, with its guards and its rollback.
+That declaration becomes the project's first revision, which changes no process. stead.toml then
+follows as an ordinary change, with its guards and its rollback.
 
 - Each service names its running release, and all stored releases become recorded builds.
 - The keys that Stead has derived become the file's. All other keys stay the user's variables.
@@ -298,9 +298,9 @@ class Conversion:
         return {self._application: site} if site.domains else {}
 
     def _build_data(self) -> dict[str, DeclaredData]:
-        """Let each host keep its files. The record lacks `separate-data`, so the file decides."""
+        """Return the data settings. The record lacks `separate-data`, so the file decides."""
         is_disposable = self.record.has_disposable_data
-        is_separate = len(self._entries) > 1 and not is_disposable
+        is_separate = self._fleet.services[self._application].data.is_separate and not is_disposable
         return {
             self._application: DeclaredData(is_disposable=is_disposable, is_separate=is_separate)
         }
