@@ -166,8 +166,9 @@ def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
     for host in hosts:
         assert not [name for name in read_pids(lab, host) if name.endswith(("backup", "archiver"))]
     assert set(outputs) == {""}
-    url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
     assert run_sql("SELECT count(*) FROM orders") == f"{len(outputs) + 1}\n"
+    new_url = ann.run("run", "printenv", "DATABASE_URL").stdout
+    assert new_url.partition("@")[0] == url.partition("@")[0]  # The login is the same.
     ann.run("rollback", "1")
     ann.run("status")
     ann.run("status", "--env=staging")
