@@ -87,21 +87,28 @@ def list_deployer_keys(declaration: Declaration, person: str) -> list[str]:
     return keys
 
 
-def without_keys(records: Records, names: Collection[str], *, keeps_builds: bool) -> Records:
-    """Return the records without these keys, and without the builds that need one.
-
-    With `keeps_builds`, such a build stays without any key. It can then run where it is installed,
-    but cannot be installed on another host.
-    """
-    builds = []
-    for build in records.builds:
-        if set(build.keys).isdisjoint(names):
-            builds.append(build)
-        elif keeps_builds:
-            builds.append(replace(build, keys=()))
+def without_keys(records: Records, names: Collection[str]) -> Records:
+    """Return the records without these keys, and without the builds that need one."""
     return Records(
-        builds=tuple(builds),
+        builds=tuple(build for build in records.builds if set(build.keys).isdisjoint(names)),
         keys={name: key for name, key in records.keys.items() if name not in names},
+    )
+
+
+def declare_without_keys(declaration: Declaration, names: Collection[str]) -> Declaration:
+    """Return a project's declaration without these keys.
+
+    A build that needs one stays without any key. It can then run where it is installed, but cannot
+    be installed on another host.
+    """
+    return replace(
+        declaration,
+        origin_keys=tuple(key for key in declaration.origin_keys if get_key_name(key) not in names),
+        deployers={key: owner for key, owner in declaration.deployers.items() if key not in names},
+        builds=tuple(
+            build if set(build.keys).isdisjoint(names) else replace(build, keys=())
+            for build in declaration.builds
+        ),
     )
 
 

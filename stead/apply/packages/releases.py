@@ -177,9 +177,7 @@ class ReleaseFinder:
             map(fleet.read_saved_record, fleet.saved),
             fleet.origin_keys,
         )
-        self._records = without_keys(
-            records, options.removed_keys, keeps_builds=fleet.owner != FLEET_FILE
-        )
+        self._records = without_keys(records, options.removed_keys)
         self._keys: dict[str, DeployerKey] = dict(self._records.keys)
         self._sources: dict[str, Sources] = {}  # By service.
         self._builds_by_hash: dict[str, Build | None] = {}
