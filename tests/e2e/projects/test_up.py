@@ -225,7 +225,7 @@ def check_redis_is_added_and_removed(ann: Laptop, lab: Lab, hosts: list[str]) ->
     # After the dependency is removed, a rollback to the release that needs it is refused.
     ann.git("checkout", before, "--", "habitat")
     ann.commit("server.pl", '"four"', '"five"')
-    ann.stead("up")
+    ann.stead("up", "--yes")  # The plan may stop Redis.
     assert "depends on different services" in ann.stead("rollback", code=Exit.CONFLICT)
     assert fetch_pages(lab, hosts) == {"five rested"}
 
