@@ -21,7 +21,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from stead.apply import backup_keys, project_backup_key
-from stead.apply.backup_access import obtain_access
+from stead.apply.backup_access import obtain_access, renew_access
 from stead.apply.ring import Ring
 from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
@@ -206,7 +206,6 @@ class BackupPreparation:
     def _begin_location(self, candidates: Sequence[str]) -> FleetWithBackups:
         """Use the first key that fits the location. Without any, a new one must fit."""
         if not candidates and not self._is_dry_run:
-            self._refuse_existing_backups()
             backup_keys.refuse_if_new_key_would_be_lost(self._fleet)
         *preferred, last = candidates or [generate_key()]
         for key in preferred:
@@ -219,20 +218,6 @@ class BackupPreparation:
             backup_keys.save_new_key(fleet.backup_name, last)
         return fleet
 
-    def _refuse_existing_backups(self) -> None:
-        """Keep a project that has no key from being told to create one, which would not fit."""
-        fleet = self._fleet
-        if fleet.owner == FLEET_FILE or backup_keys.can_keep_new_key(fleet):
-            return
-        if self._inputs.state.fleet.declaration.services:
-            return
-        name = name_application(fleet.owner)
-        location = Location(
-            place=fleet.backups.place, key=generate_key(), access=self._obtain_access()
-        )
-        for host in self._choose_hosts(name):
-            self._inspect(name, location, host, dry_run=True)
-
     def _provide_all(self, key: str) -> FleetWithBackups:
         fleet = declare_backups(
             self._fleet, backup_keys.compute_fingerprint(key), self._name_access()
@@ -240,9 +225,9 @@ class BackupPreparation:
         fleet = self._provide(fleet, key, fleet.declared_backups.services)
         if fleet.owner != FLEET_FILE and not self._is_dry_run:
             backup_keys.save_new_key(fleet.backup_name, key)
-            if format_location(fleet.backups.place) == DEFAULT_LOCATION:
+            if format_location(fleet.backups.place) == DEFAULT_LOCATION and len(fleet.hosts) == 1:
                 say(
-                    f"each host keeps its backups in {DEFAULT_LOCATION}, where they are lost with "
+                    f"the host keeps the backups in {DEFAULT_LOCATION}, where they are lost with "
                     f"it; to store them elsewhere, set backup-to in {fleet.source}"
                 )
         return fleet
@@ -308,7 +293,7 @@ class BackupPreparation:
             return "{}"  # An instance's IAM role needs no credentials.
         location = format_location(self._fleet.backups.place)
         if self._recorded is not None and self._recorded.place.rstrip("/") == location:
-            return self._recorded.access
+            return renew_access(self._place, self._fleet.backup_name, self._recorded.access)
         return obtain_access(self._place, self._fleet.backup_name)
 
     def _find_reader(self) -> str:
@@ -330,11 +315,8 @@ class BackupPreparation:
             return sorted(filter(inputs.state.is_reachable, candidates))
         return list(filter(None, [inputs.choose_contact(candidates)]))
 
-    def _inspect(
-        self, service: str, location: Location, host: str, *, dry_run: bool = False
-    ) -> NewestBackup | None:
-        dry_run = dry_run or self._is_dry_run
-        request = InspectBackups(service=service, location=location, dry_run=dry_run)
+    def _inspect(self, service: str, location: Location, host: str) -> NewestBackup | None:
+        request = InspectBackups(service=service, location=location, dry_run=self._is_dry_run)
         try:
             return self._ring.send_to(host, request)
         except DeniedError as error:
