@@ -40,6 +40,7 @@ from supervisor.fleet.core.change import ChangeProgress, StepAction, StepProgres
 from supervisor.fleet.core.document import pack, read_document
 from supervisor.fleet.core.host_reports import OBSTACLES_FACT
 from supervisor.fleet.core.owners import name_fact
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.core.service_statuses import build_blocked, build_pending
 from supervisor.fleet.core.start_verdict import Start, judge_start
 from supervisor.fleet.core.status_types import Convergence, FleetService
@@ -102,10 +103,11 @@ class ChangeDriver(HostPart):
         view = self._read_view()
         due = {}
         for change in view.changes if view is not None else ():
-            actions = self._list_actions(change)
+            assert view is not None
+            actions = self._list_actions(view, change)
             for progress in change.steps:
                 action = actions.get(progress.step.group)
-                if action is not None and view is not None and self._belongs_to(view, progress):
+                if action is not None and self._belongs_to(view, progress):
                     due[progress.step.id, action] = change, progress
         self._forget_all_but(set(due))
         for key, (change, progress) in due.items():
@@ -118,7 +120,7 @@ class ChangeDriver(HostPart):
                 _, action = key
                 await self._try_action(view, change, progress, action)
 
-    def _list_actions(self, change: ChangeProgress) -> dict[str, StepAction]:
+    def _list_actions(self, view: FleetView, change: ChangeProgress) -> dict[str, StepAction]:
         """Return the due actions that may need a write.
 
         A change that this host has seen succeed is never undone, whatever a mark says later. Only
@@ -137,7 +139,7 @@ class ChangeDriver(HostPart):
         return {
             group: action
             for group, action in change.list_actions().items()
-            if action is not StepAction.WATCH or memory.retired_hosts
+            if action is not StepAction.WATCH or self._list_lost(view, change)
         }
 
     def _forget_all_but(self, keys: set[tuple[str, StepAction]]) -> None:
@@ -146,6 +148,21 @@ class ChangeDriver(HostPart):
                 del table[key]
         for step_id in self._failing_since.keys() - {step_id for step_id, _ in keys}:
             del self._failing_since[step_id]
+
+    def _list_lost(self, view: FleetView, change: ChangeProgress) -> dict[bytes, str]:
+        """Return the hosts without which a rollout continues, each with the reason.
+
+        A project's variables and rollbacks must work during an outage. A host that has seen the
+        change is still awaited, because the change may be what has brought it down.
+        """
+        lost, revision = {}, change.change.revision
+        if view.find_command(revision) in (Command.SET, Command.ROLLBACK):
+            lost = {
+                bytes.fromhex(host.member_id): "it was unreachable before the change"
+                for host in view.hosts
+                if not host.is_reachable and host.revision < revision
+            }
+        return lost | dict.fromkeys(self._memory.current.retired_hosts, "it has left the file")
 
     def _belongs_to(self, view: FleetView, progress: StepProgress) -> bool:
         host, group = self._host, progress.step.group
@@ -256,7 +273,7 @@ class ChangeDriver(HostPart):
             case StepAction.BEGIN:
                 await rollouts.begin()
             case StepAction.WATCH:
-                await rollouts.skip_lost(self._memory.current.retired_hosts)
+                await rollouts.skip_lost(self._list_lost(view, change))
             case StepAction.CONFIRM:
                 await self._confirm(view, change, progress, rollouts)
             case StepAction.CANCEL:

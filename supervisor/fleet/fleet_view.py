@@ -46,6 +46,7 @@ from supervisor.fleet.core.group_comparison import (
 from supervisor.fleet.core.group_selection import OpenChange
 from supervisor.fleet.core.owner_lookup import list_other_declarations
 from supervisor.fleet.core.owners import FLEET_FILE, validate_owner
+from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.core.proxy_sharing import list_proxy_roles
 from supervisor.fleet.core.service_ownership import Memory
 from supervisor.fleet.core.service_statuses import CONVERGED
@@ -255,6 +256,11 @@ class FleetView:
             replace(entry, has_failed=True) if entry.revision in failed else entry
             for entry in self.document.history
         ]
+
+    def find_command(self, revision: int) -> Command | None:
+        """Return the project command that has made a revision, if the history has it."""
+        entries = (entry for entry in self.content.entries if entry.revision == revision)
+        return next((entry.command for entry in entries), None)
 
     def find_step(self, group: str) -> tuple[ChangeProgress, StepProgress] | None:
         """Return the progress of the change that has a step for a group, and of that step."""

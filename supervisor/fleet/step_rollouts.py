@@ -30,7 +30,7 @@ so a host that has missed another's write gets an error, and decides again.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -131,23 +131,14 @@ class StepRollouts:
         rollout = self._build_open(target, fallback, spec, StepState.RUNNING, self._step.id)
         if self._step.is_overlapping and target != fallback:
             rollout = replace(rollout, is_overlapping=True)
-        if target == fallback:
-            # This can only revert an unfinished rollout. `urgent` ignores freezes and windows.
-            rollout = replace(rollout, urgent=True)
-        elif self._is_rollback():
+        # With the same target, this reverts an unfinished rollout. No freeze delays a rollback.
+        if target == fallback or self._view.find_command(self._change.revision) is Command.ROLLBACK:
             rollout = replace(rollout, urgent=True)
         elif rollout.policy.approve and target.release != fallback.release:
             hint = f"stead rollout resume {self._group}"
             reason = f"{target.release} requires manual approval: {hint}"
             rollout = rollout.with_command(reason, mode=Mode.PAUSED)
         await self._write(rollout)
-
-    def _is_rollback(self) -> bool:
-        """Return whether the change is a project's `stead rollback`, which nothing may delay."""
-        return any(
-            entry.revision == self._change.revision and entry.command is Command.ROLLBACK
-            for entry in self._view.content.entries
-        )
 
     async def _choose_release(
         self, spec: ServiceSpec | None, good_release: Ident | None
@@ -275,8 +266,8 @@ class StepRollouts:
         amended = replace(rollout, mark=self._build_mark(state, reason))
         await self._host.proposer.write(amended, over=self._stored)
 
-    async def skip_lost(self, lost: Collection[MemberId]) -> None:
-        """Continue without the unreachable hosts that the file no longer lists."""
+    async def skip_lost(self, lost: Mapping[MemberId, str]) -> None:
+        """Continue without these hosts, unless they are reachable. Each has its reason."""
         if (rollout := self._stored) is None:
             return
         health = self._host.rollouts.view(self._group).health
@@ -284,7 +275,7 @@ class StepRollouts:
         for entry in rollout.roster:
             is_reachable = health.get(entry.id) in (MemberHealth.ALIVE, MemberHealth.SUSPECT)
             if entry.id in lost and not is_reachable:
-                amended = amended.with_member_skipped(entry.id, "it has left the file", absent=True)
+                amended = amended.with_member_skipped(entry.id, lost[entry.id], absent=True)
         if amended is not rollout:
             await self._host.proposer.write(amended, over=rollout)
 

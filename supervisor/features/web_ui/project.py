@@ -42,7 +42,7 @@ async def show(context: PageContext, declaration: Declaration) -> tuple[str, dic
         "group": group,
         "problems": status.problems,
         "has_failure": any(map(is_failure, status.problems)),
-        "is_unverified": any(map(is_unmet, status.problems)),
+        "is_unverified": any(map(is_unmet, status.problems)) or group in status.unverified_updates,
         "is_serving": bool(host.census.serving_members(group)),
         "domains": declaration.sites.get(service, DeclaredSite()).domains,
         "scheme": "http" if declaration.certificates == "none" else "https",

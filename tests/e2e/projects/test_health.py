@@ -87,9 +87,10 @@ def test_status_reports_cause_of_outage(ann, lab):
     lab.power_off(second)
     assert "is unreachable" in await_first_problem(ann)
 
-    ann.stead("set", "MOOD=alone")
-    ann.stead("set", "MOOD=wrong")
-    ann.stead("rollback")
+    code = Exit.UNAVAILABLE if uses_fleet_engine() else 0  # That host still has the old values.
+    ann.stead("set", "MOOD=alone", code=code)
+    ann.stead("set", "MOOD=wrong", code=code)
+    ann.stead("rollback", code=code)
     assert fetch_pages(lab, [first]) == {"one alone"}
     lab.power_on(second)
     until(
@@ -174,7 +175,10 @@ def check_web_ui_rolls_back(ann, lab, host):
                 data = urlencode({**form, **changes})
                 return get("http://127.0.0.1:9631/actions", "-HSec-Fetch-Site:none", "-d", data)
 
-            assert "in the meantime" in roll_back(expected_rollout="other", id="0" * 32)
+            stale = (
+                {"expected_revision": 1} if uses_fleet_engine() else {"expected_rollout": "other"}
+            )
+            assert "in the meantime" in roll_back(**stale, id="0" * 32)
             roll_back()
             until(
                 "the previous release serves",

@@ -270,13 +270,13 @@ def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop
     bob.git("pull", "--quiet")
     bob.commit("server.pl", '"two"', '"three"')
     # Build on the host, as a macOS user would.
-    bob.commit("stead.toml", new=f'builder = "{host}"\nmemory = "200MiB"\n')
+    bob.commit("stead.toml", new=f'builder = "{host}"\nhosts-at-once = 2\n')
     assert "building on web1.test" in bob.stead("up")
     # The host has no bubblewrap and no route to Debian, so the laptop has sent the program.
     lab.run_checked(host, "find /home/deploy -name .bubblewrap | grep .")
     assert lab.get(host, DOMAIN) == "three fine"
     # Ann's checkout lacks the new setting, which `host add` would revert.
-    assert "memory" in ann.stead("host", "add", host, code=Exit.CONFLICT)
+    assert "would revert" in ann.stead("host", "add", host, code=Exit.CONFLICT)
     assert [row["person"] for row in ann.json("deployer", "list")] == ["ann", "bob"]
     (key,) = ann.json("deployer", "remove", "bob")["removed"]
     assert key not in lab.run(host, "ls /hab/cache/keys").stdout

@@ -13,7 +13,7 @@ from tests.support.supervisor.simulated_programs import fails
 
 __all__ = ["shop"]  # fixtures
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
-FAILED = 11
+UNAVAILABLE, FAILED = 7, 11
 JOB = '[service.shop-report]\nident = "{}"\nroles = ["web"]\nevery = "6h"\npublish = []\n'
 JOB += 'jobs = "each-host"\n'
 
@@ -51,3 +51,17 @@ def test_a_release_does_not_override_a_variable_in_use(shop):
     refuse_overridden_variables(project, state, ["REDIS_URL"])
     with pytest.raises(ConflictError):
         refuse_overridden_variables(project, state, ["DATABASE_URL"])
+
+
+def test_a_lost_host_delays_neither_variables_nor_a_rollback_and_catches_up(shop):
+    shop.up()
+    lost = shop.fleet.hosts[1]
+    lost.power_off()
+    shop.fleet.wait(5)
+
+    for arguments in (("set", "word=alone"), ("set", "word=wrong"), ("rollback",)):
+        shop.run(*arguments, code=UNAVAILABLE)  # The change is not complete without that host.
+    assert shop.host.serves("shop", word="alone")
+
+    lost.power_on()
+    shop.fleet.until("the host has caught up", lambda: lost.serves("shop", word="alone"))
