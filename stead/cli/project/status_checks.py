@@ -98,6 +98,7 @@ def list_checks(
         if not is_rollback(problem)
     ]
     checks = [_classify_copy(check, status.data) for check in _merge_closed_ports(checks)]
+    checks = _merge_tunnel_ends(checks)
     checks += risks
     lost = {check.host for check in checks if check.kind in (CheckKind.HOST, CheckKind.DATA_HOST)}
     checks += [
@@ -128,6 +129,17 @@ def _merge_closed_ports(checks: Sequence[Check]) -> list[Check]:
     reported = {check.host for check in failed if check.since}  # Only an incident has a time.
     repeated = [check for check in failed if not check.since and check.host in reported]
     return [check for check in checks if check not in repeated]
+
+
+def _merge_tunnel_ends(checks: Sequence[Check]) -> list[Check]:
+    """Report a broken tunnel once, although the hosts at both of its ends notice it."""
+    ends = [item for item in checks if (item.kind, item.result) == (CheckKind.TUNNEL, Level.FAILED)]
+    if not ends:
+        return list(checks)
+    first, *others = ends
+    effects = (symptom for end in others for symptom in (replace(end, symptoms=()), *end.symptoms))
+    merged = replace(first, symptoms=(*first.symptoms, *effects))
+    return [merged, *(check for check in checks if check not in ends)]
 
 
 def is_rollback(problem: Problem) -> bool:

@@ -120,7 +120,7 @@ def run_step(model, laptops, step, text):
 
 def read_host(lab, host):
     """Return the code and variable that a host serves, or None if it runs no application."""
-    if lab.run(host, "test -e /hab/sup/default/specs/greeter.spec").returncode:
+    if lab.run(host, "grep -qs server.p[l] /proc/*/cmdline").returncode:
         return None
     return lab.get(host, DOMAIN, secure=False)
 

@@ -183,7 +183,7 @@ def check_full_disk(project, lab, host):
     project.ann.stead("set", "MOOD=busy")
     project.await_recovery(project.hosts)
     lab.run(host, f"cat /dev/zero > {DATA}/filler")
-    assert "disk full on web2" in await_first_problem(project.ann)
+    assert re.search("disk (is )?full on web2", await_first_problem(project.ann))
     with generate_load(lab, [host], 1):
         # The suggested command must reveal the file that fills the disk.
         paths = project.run_remedy(project.await_alert("disk")["command"]).split()

@@ -111,6 +111,12 @@ def test_a_port_that_both_the_hosts_and_this_machine_find_closed_is_one_check():
     assert failed == [("port", command)]
 
 
+def test_both_ends_of_a_broken_tunnel_are_one_check():
+    ends = (build_problem("tunnel broken", need="tunnel", hosts=(name,)) for name in HOSTS.logins)
+    (check,) = (check for check in translate(*ends).checks if check.result == "failed")
+    assert (check.host, [symptom.host for symptom in check.symptoms]) == ("root@web1", ["web2"])
+
+
 def test_a_host_that_only_this_machine_cannot_reach_fails():
     check = translate(hosts=replace(HOSTS, unreachable={"web2": "timed out"})).checks[0]
     assert (check.kind, check.result, check.host) == ("host", "failed", "web2")
