@@ -158,7 +158,7 @@ def _declare_backups(
     checkout: ProjectDirectory, target: Target, options: ApplyOptions, state: RingState
 ) -> RingState:
     """Complete a conversion with the running releases, so that the hosts can read the backups."""
-    options, binds = _pin_running_releases(checkout, options, state)
+    options, binds = _pin_running_releases(checkout, options, state, lost=())
     target.machines.fleet = translate_for_ring(checkout, state, binds)
     with suppress(ServiceError):  # The restore may be what repairs the application.
         apply_to_target(target, target.machines.fleet, options, state)
