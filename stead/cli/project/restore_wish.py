@@ -31,7 +31,8 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
     def text(self) -> str:
         """What tells this restore from another one."""
         environment = self.origin.project.environment if self.origin else ""
-        return repr((self.backup_id, self.at, self.before_release, self.directory, environment))
+        choice = (self.backup_id, self.at, self.before_release, self.allows_differences)
+        return repr((*choice, self.directory, environment))
 
 
 class PreparedRestore(Struct, frozen=True, kw_only=True):

@@ -20,7 +20,7 @@ from stead.cli.project import connecting, data_move, data_recovery, deploying, u
 from stead.cli.project.backing_up import build_no_backups_error, name_project_backups
 from stead.cli.project.data_replacement import DataReplacement
 from stead.cli.project.hints import advise_for_project
-from stead.cli.project.host_departure import HostOptions
+from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
 from stead.cli.project.saved_files import add_missing_files, revert_files
 from stead.cli.project.unfinished_restore import UnfinishedRestore
@@ -68,7 +68,7 @@ class Restore:
             result = self._deploy_with_any_release()
             prepared, record = self._prepared, self._record
             assert record is not None
-            if prepared is not None and prepared.saved is not None:
+            if prepared is not None and prepared.saved is not None and prepared.saved.has_files:
                 with connecting.open_ring(self._checkout, is_quiet=True) as (_, ring, _):
                     revert_files(ring, str(project.group), prepared.saved.files)
             if destination is not None:
@@ -82,14 +82,10 @@ class Restore:
         checkout: ProjectDirectory,
         adjust: deploying.Adjustment,
         builds: BuildOptions,
-        *,
-        keeps_releases: bool = False,
+        hosts: HostOptions = NO_HOST_OPTIONS,
     ) -> Result:
-        hosts = HostOptions(
-            keeps_releases=keeps_releases,
-            may_leave_data=True,
-            is_restore=True,
-            job_wait_s=self._wish.job_wait_s,
+        hosts = replace(
+            hosts, may_leave_data=True, is_restore=True, job_wait_s=self._wish.job_wait_s
         )
         options = replace(deploying.build_options(builds, yes=self._yes), command=Command.RESTORE)
         return deploying.deploy(
@@ -152,7 +148,12 @@ class Restore:
             data_move.bring_backups(target, fleet, state, self._cleanup)
             return fleet, options
 
-        return self._deploy(destination, bring_backups, BuildOptions(), keeps_releases=True)
+        labels = {login.label for login in destination.project.hosts}
+        leaving = tuple(
+            login for login in self._checkout.project.hosts if login.label not in labels
+        )
+        hosts = HostOptions(keeps_releases=True, removed=leaving)
+        return self._deploy(destination, bring_backups, BuildOptions(), hosts)
 
 
 @contextmanager

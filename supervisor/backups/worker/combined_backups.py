@@ -93,7 +93,12 @@ def _list_files(repository: Repository, snapshot: Snapshot, path: Path) -> Itera
 def _build_group(settings: GroupSettings | None, release: str) -> SavedGroup:
     if settings is None:
         return SavedGroup(release=release)
-    return SavedGroup(secrets=settings.secrets, files=settings.files or {}, release=release)
+    return SavedGroup(
+        secrets=settings.secrets,
+        files=settings.files or {},
+        has_files=settings.files is not None,
+        release=release,
+    )
 
 
 def _build_application_group(manifest: BackupSettings) -> SavedGroup:

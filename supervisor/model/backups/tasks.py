@@ -105,6 +105,7 @@ class SavedGroup(Struct, frozen=True, kw_only=True):
 
     secrets: dict[str, str] = {}
     files: dict[str, str] = {}
+    has_files: bool = True  # False if the backup's format does not record uploaded files.
     documents: dict[str, str] = {}  # By their keys below `group/GROUP/`.
     release: str = ""
     alerts: dict[str, str] = {}  # The secrets of the ring's webhook.
