@@ -423,9 +423,20 @@ def show_catalogs(catalogs: Mapping[str, Catalog], *, as_json: bool) -> None:
     show_log_ranges(catalogs)
 
 
+def join_ranges(ranges: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
+    """Join the periods that overlap, as those of an archive and of its copy do."""
+    periods: list[tuple[float, float]] = []
+    for since, until in sorted(ranges):
+        if periods and since < periods[-1][1]:
+            periods[-1] = (periods[-1][0], max(until, periods[-1][1]))
+        else:
+            periods.append((since, until))
+    return periods
+
+
 def show_log_ranges(catalogs: Mapping[str, Catalog]) -> None:
     for name, catalog in catalogs.items():
-        for since, until in catalog.log_ranges:
+        for since, until in join_ranges(catalog.log_ranges):
             # The start is rounded up, so that it can be restored.
             period = f"{describe_moment(since + 0.001)} to {describe_moment(until)}"
             say(f"{name} can be restored to any moment from {period}")

@@ -34,6 +34,7 @@ from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.hosts.confirmation import confirm_plan
 from stead.plan import restore_plan
+from stead.plan.fleet_plan import FleetPlan
 from stead.plan.restore_plan import RestorePart
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
@@ -100,11 +101,21 @@ class DataReplacement:
             prepared = replace(prepared, restored_variables={str(self._project.group): table})
         elif not parts:
             raise NotFoundError(f"environment {self._origin.environment}", "has no data to restore")
-        for chooser in self._choosers:
-            chooser.back_up_replaced_files()
+        if has_files:
+            options = self._add_backup_of_files(options)
         if self._origin is not None:
             return self._add_parts(prepared, options, parts)
         return replace(self._add_parts(prepared, options, parts, application), saved=contents.group)
+
+    def _add_backup_of_files(self, options: ApplyOptions) -> ApplyOptions:
+        """Return options that save the replaced files once the plan is confirmed."""
+
+        def before_steps(plan: FleetPlan) -> None:
+            options.before_steps(plan)
+            for chooser in self._choosers:
+                chooser.back_up_replaced_files()
+
+        return replace(options, before_steps=before_steps)
 
     def _add_parts(
         self,
