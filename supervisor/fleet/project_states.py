@@ -98,7 +98,18 @@ def _read_published(view: FleetView) -> tuple[Entry, ...]:
             if entry.command.applies_file and latest.checkout is not None:
                 entry = replace(entry, by=latest.checkout.by, checkout=latest.checkout)
         history.append(entry)
+    if history:
+        history[-1] = _add_restored_data(view, history[-1])
     return tuple(history)
+
+
+def _add_restored_data(view: FleetView, entry: Entry) -> Entry:
+    """Complete the entry of a restore whose data was replaced only after its publication."""
+    if entry.command is not Command.RESTORE or entry.has_failed or Aspect.DATA in entry.aspects:
+        return entry
+    if (generation := _read_generation(view).number) == entry.generation:
+        return entry
+    return replace(entry, generation=generation, aspects=(Aspect.DATA, *entry.aspects))
 
 
 def record_revision(view: FleetView, content: Content, revision: int, command: Command) -> Content:
