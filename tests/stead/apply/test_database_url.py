@@ -4,22 +4,27 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.stead.apply.test_databases import (
+from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.databases import (
     build_file,
     declare,
-    fleet,
+    fleet_with_servers,
     publish_client,
     read_config,
     read_secret,
 )
-from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet_files import apply, refuse
 from tests.support.sim.fleet.service import DEFAULTS, extend_config
 
-__all__ = ["fleet"]  # fixtures
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 BIND = 'binds = ["database_url:postgresql.default"]'
 EXTERNAL = "postgresql://me:secret@db.example.org/shop"
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with fleet_with_servers(tmp_path) as fleet:
+        yield fleet
 
 
 @pytest.fixture(autouse=True)

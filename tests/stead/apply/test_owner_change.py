@@ -8,7 +8,10 @@ from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import PublishFleet
 from supervisor.model.reverse_proxy import WEB_SERVER
 from supervisor.model.site_access import NETWORKS_KEY
-from tests.stead.apply.test_owners import (
+from tests.support.sim.fleet import fleet_files
+from tests.support.sim.fleet.fleet import simulated_fleet
+from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.owner_files import (
     BAD,
     GOOD,
     NEWER,
@@ -18,9 +21,6 @@ from tests.stead.apply.test_owners import (
     read_rules,
     read_versions,
 )
-from tests.support.sim.fleet import fleet_files
-from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.isolation import assuming_isolation
 from tests.support.sim.fleet.owners import list_problems, read_state
 from tests.support.sim.fleet.service import CRASHES
 from tests.support.sim.fleet.sites import serving_sites

@@ -11,18 +11,29 @@ from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import CheckFleetStatus, build_format_error
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
-from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY, get_rules
+from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.owner_files import (
+    BAD,
+    GOOD,
+    NEWER,
+    apply,
+    build_file,
+    list_processes,
+    list_running,
+    read_rules,
+    read_versions,
+    refuse,
+)
 from tests.support.sim.fleet.owners import is_healthy, list_problems, owned_by, read_state
 from tests.support.sim.fleet.service import CRASHES
-from tests.support.sim.fleet.sites import read_proxy_context, serving_sites
+from tests.support.sim.fleet.sites import serving_sites
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
-GOOD, BAD, NEWER = "t/web/1", "t/web/2", "t/web/3"
 
 
 @pytest.fixture
@@ -34,43 +45,6 @@ def fleet(tmp_path):
         fleet.add_hosts(3)
         fleet.wait(5)
         yield fleet
-
-
-def build_file(name, ident=GOOD, *, hosts="h1 h2", domain=None, keys="", tables=""):
-    domain = f"{name}.example.org" if domain is None else domain
-    lines = ['[fleet]\ncertificates = "none"\nisolate = true\nprivate-network = false\n[hosts]']
-    lines += [f'{host} = ["web"]' for host in hosts.split()]
-    lines += [f'[service.{name}]\nident = "{ident}"\nroles = ["web"]']
-    lines += [f'domains = ["{domain}"]' if domain else "publish = []"]
-    lines += ['update.min_healthy_time = "2s"\nwarm_up = 1', keys, tables]
-    return "\n".join(lines)
-
-
-def apply(fleet, owner, text, *options, code=0):
-    with owned_by(owner):
-        return fleet_files.apply(fleet, text, "--yes", *options, code=code)
-
-
-def refuse(fleet, owner, text):
-    with owned_by(owner):
-        return " ".join(fleet_files.refuse(fleet, text, 6, "--yes").stderr.split())
-
-
-def list_processes(fleet, name):
-    return [item for item in fleet.processes if item.service == name]
-
-
-def list_running(fleet, name):
-    return [host.name for host in fleet.hosts if host.process(name) is not None]
-
-
-def read_versions(fleet, name):
-    processes = filter(None, (host.process(name) for host in fleet.hosts))
-    return {process.config["release"].rsplit("/", 1)[0] for process in processes}
-
-
-def read_rules(fleet, site):
-    return get_rules(read_proxy_context(fleet.hosts[0])["cfg"], site)
 
 
 def test_an_apply_replaces_only_the_part_of_its_owner(fleet):
