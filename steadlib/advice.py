@@ -27,7 +27,12 @@ PROJECT_PHRASES: Final = (
         r"; to build it again: stead apply fleet\.toml --rebuild [\w-]+",
         "; next: stead up --refresh",
     ),
-    (r"stead apply(?: fleet\.toml)?(?: --retry)?(?: --rebuild [\w-]+)*", "stead up"),
+    (
+        # Advice to work on fleet.toml is for a project that a fleet continues.
+        r"(?<!fleet\.toml, and run )"
+        r"stead apply(?: fleet\.toml)?(?: --retry)?(?: --rebuild [\w-]+)*",
+        "stead up",
+    ),
     (
         r"correct the file and apply it, or (?:try again|repeat the command with --retry)",
         "correct the project, and deploy again",

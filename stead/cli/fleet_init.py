@@ -114,7 +114,7 @@ def init(environment: str, *, as_json: bool) -> None:
 
 def write_file(path: Path, document: Mapping[str, Any], *, as_json: bool) -> None:
     write_atomic(path, (HEADER + join_array_lines(dumps(document))).encode(), mode=0o644)
-    message = f"wrote {path}; next: review and commit it, and run stead apply"
+    message = f"wrote {path}; next: review and commit {FLEET_FILE}, and run stead apply"
     show_outcome({"file": str(path)}, message, as_json=as_json)
 
 

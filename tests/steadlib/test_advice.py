@@ -32,6 +32,7 @@ UNCHANGED = [
     "ssh web1 sudo stead doctor",
     "stead sup upgrade",
     "stead upgrade",
+    "edit fleet.toml, and run stead apply",
 ]
 
 
