@@ -15,6 +15,7 @@ HINT: Final = re.compile(
     r"(?<![\w/.@=-])(?<!sudo )(?<!-u )(?<!on that host: )(?<!on each host: )stead "
     r"(?=(?:--on \S+ )?(?P<words>[a-z][a-z -]*))"
 )
+APPLY_COMMAND: Final = r"stead apply(?: fleet\.toml)?(?: --retry)?(?: --rebuild [\w-]+)*"
 # The phrases of a fleet's advice, each with its counterpart for a project. SERVICE stands for the
 # project's application. A phrase is replaced before the ones below it.
 PROJECT_PHRASES: Final = (
@@ -27,12 +28,8 @@ PROJECT_PHRASES: Final = (
         r"; to build it again: stead apply fleet\.toml --rebuild [\w-]+",
         "; next: stead up --refresh",
     ),
-    (
-        # Advice to work on fleet.toml is for a project that a fleet continues.
-        r"(?<!fleet\.toml, and run )"
-        r"stead apply(?: fleet\.toml)?(?: --retry)?(?: --rebuild [\w-]+)*",
-        "stead up",
-    ),
+    # Advice to work on fleet.toml stays, because a fleet continues that project.
+    (rf"(?<!fleet\.toml, and run ){APPLY_COMMAND}", "stead up"),
     (
         r"correct the file and apply it, or (?:try again|repeat the command with --retry)",
         "correct the project, and deploy again",

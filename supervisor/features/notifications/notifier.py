@@ -162,11 +162,11 @@ class Notifier(HostPart):
         ]
         if any("group" in event.detail for event in new_events):
             new_events = await self._add_project_details(new_events)
+            new_events = list(map(self._add_owner_details, new_events))
         new_events = [
             adapt_advice(event, choose_adviser(self._host.records, event.detail.get("group", "")))
             for event in new_events
         ]
-        new_events = list(map(self._add_owner_details, new_events))
         await self._dispatch([*self._pending_events, *new_events], self._own_report, now)
 
     async def _add_project_details(self, events: Sequence[Event]) -> list[Event]:

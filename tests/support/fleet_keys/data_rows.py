@@ -16,6 +16,7 @@ from tests.support.sim.fleet.service import CRASHES, DEFAULTS, extend_config
 
 GROUP = "web.default"
 PASSWORD = f'secret.web.keys = ["{GROUP}:password"]\n'
+OTHER_ROLES = 'hosts = { h2 = ["a"], h3 = ["b"] }\nrole = { a = {}, b = {} }'
 WEBHOOK = "https://chat.test/hook"
 BUCKETS = ONE, TWO = "s3://one/backups", "s3://two/backups"
 BACKED_UP = f'fleet.backup-to = "{ONE}"\n'
@@ -98,14 +99,26 @@ def list_places(stage, name):
     return sorted(place.partition("/backups")[0] for place in places)
 
 
-def find_hourly_backups(stage):
-    names = write_file(stage)
+def await_hourly_backup(stage):
     stage.fleet.wait(90)
     stage.skip_to(3540, 3600)
     stage.fleet.wait(60)
     stage.skip_to(3540, 3600)
     stage.fleet.wait(150)
+
+
+def find_hourly_backups(stage):
+    names = write_file(stage)
+    await_hourly_backup(stage)
     return [list_places(stage, name) for name in names]
+
+
+def find_copied_backups(stage):
+    """Return the hosts that have a backup of a new file on the first host."""
+    name = str(next(stage.numbers))
+    (get_data_dir(stage.hosts[0], "web") / name).touch()
+    await_hourly_backup(stage)
+    return list_places(stage, name)
 
 
 def delete_bucket(stage):
@@ -242,7 +255,7 @@ ROWS = [
     Row(
         key="secret.roles",
         hosts=3,
-        file=f'{PASSWORD}hosts = {{ h2 = ["a"], h3 = ["b"] }}\nrole = {{ a = {{}}, b = {{}} }}',
+        file=PASSWORD + OTHER_ROLES,
         prepare=provide_secret,
         observe=list_readers,
         unset=["h1"],
@@ -268,6 +281,17 @@ ROWS = [
         values=[("0 3 * * *", [3]), ("0 4 * * *", [4])],
         dangling=["0 0 31 2 *", "sometimes"],
         undo=[delete_bucket],
+    ),
+    Row(
+        key="fleet.backup-copy-role",
+        hosts=3,
+        file=f'fleet.backup-to = "/backups"\n{OTHER_ROLES}',
+        prepare=provide_buckets,
+        observe=find_copied_backups,
+        unset=["h1"],
+        values=[("a", ["h1", "h2"]), ("b", ["h1", "h3"])],
+        dangling=["nowhere"],
+        undo=ONLY_IN_THE_FILE,
     ),
     Row(
         key="service.disposable-data",
