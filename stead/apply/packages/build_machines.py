@@ -20,6 +20,7 @@ from msgspec import Struct, field
 from depot.address import parse_server
 from stead.files.fleet_file import FleetFile
 from stead.hosts.connection import Agent
+from stead.hosts.host import HostConnection
 from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from stead.hosts.ssh import Ssh
@@ -57,7 +58,7 @@ class HostStore(OwnDepot, Protocol):
     def list_missing(self, hosts_by_release: Mapping[str, Collection[str]]) -> list[str]:
         """Return the releases that one of their hosts lacks."""
 
-    def find_installation(self, release: str) -> Agent | None:
+    def find_installation(self, release: str) -> HostConnection | None:
         """Return a host that has installed a release, whether or not it has the archive."""
 
     def install_from_depot(self, release: str, keys: Sequence[str], hosts: Collection[str]) -> bool:

@@ -15,6 +15,7 @@ from stead.apply.packages.build_machines import HostStore
 from stead.apply.packages.building import BuildJob
 from stead.files.fleet_file import FleetFile
 from stead.files.plan_source import parse_plan
+from stead.hosts.connection import Agent
 from stead.hosts.operations import ListIncludedPackages
 from stead.hosts.plan_files import find_conda_lock
 from stead.hosts.replies import IncludedPackage, PackageUpdate
@@ -70,7 +71,9 @@ def _find_plan_lines(
 
 def _list_packages(job: BuildJob, release: str) -> list[IncludedPackage]:
     store = job.machines.own_depot
-    agent = store.find_installation(release) if isinstance(store, HostStore) else None
+    agent: Agent | None = None
+    if isinstance(store, HostStore):
+        agent = store.find_installation(release)
     if agent is None and (copy := job.machines.find_copy(release, list(job.hosts))) is not None:
         agent = copy.agent
     if agent is None:

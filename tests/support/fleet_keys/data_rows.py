@@ -84,6 +84,11 @@ def provide_buckets(stage):
     stage.patch(worker, "_open", open_existing)
 
 
+def provide_local_directory(stage):
+    provide_buckets(stage)
+    stage.fleet.data_worker.local_places.add("/backups/fleet.fleet")
+
+
 def write_file(stage):
     """Write a new file into the data directory on each host, and return their names."""
     names = [str(next(stage.numbers)) for _ in stage.hosts]
@@ -118,7 +123,7 @@ def find_copied_backups(stage):
     name = str(next(stage.numbers))
     (get_data_dir(stage.hosts[0], "web") / name).touch()
     await_hourly_backup(stage)
-    return list_places(stage, name)
+    return [place.removesuffix(":") for place in list_places(stage, name)]
 
 
 def delete_bucket(stage):
@@ -286,7 +291,7 @@ ROWS = [
         key="fleet.backup-copy-role",
         hosts=3,
         file=f'fleet.backup-to = "/backups"\n{OTHER_ROLES}',
-        prepare=provide_buckets,
+        prepare=provide_local_directory,
         observe=find_copied_backups,
         unset=["h1"],
         values=[("a", ["h1", "h2"]), ("b", ["h1", "h3"])],
