@@ -95,7 +95,10 @@ def _convert(
         groups={},
         earlier_entries=pick_newest_report(reports).entries,
     )
-    ring.send(AwaitFleet(revision=ring.send(request), wait_s=ADOPTION_WAIT_S))
+    revision = ring.send(request)
+    # A lost host never confirms this revision. The next one removes it, or names it as missing.
+    if all(host.member_id in reports for host in declaration.hosts.values()):
+        ring.send(AwaitFleet(revision=revision, wait_s=ADOPTION_WAIT_S))
 
 
 def _fetch_reports(project: Project, target: Target) -> dict[str, RecordedProject]:

@@ -308,7 +308,7 @@ def test_advice_on_the_hosts_names_the_commands_of_a_services_owner(fleet):
 
 def test_the_status_of_a_project_follows_the_verdict(fleet):
     project = Project(name="shop", domains=("shop.example.org",))
-    hosts = ProjectHosts(logins={"h1": "root@h1", "h2": "root@h2"})
+    hosts = ProjectHosts(logins={"h1": "h1", "h2": "h2"})
 
     def list_failures():
         reply = fleet.hosts[0].send_command(CheckFleetStatus.command_name(), owner="shop")
@@ -324,7 +324,7 @@ def test_the_status_of_a_project_follows_the_verdict(fleet):
 
     fleet.hosts[1].power_off()
     fleet.wait(120)
-    assert list_failures() == [("host", "stead host remove root@h2")]
+    assert list_failures() == [("host", "stead host remove h2")]
 
 
 def test_a_renamed_site_that_is_still_retained_does_not_count_as_another_owners(fleet):
