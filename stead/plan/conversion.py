@@ -55,7 +55,6 @@ from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
 from supervisor.model.spec.spec import ServiceSpec
 
 URL_KEY: Final = ".".join(URL_PATH)
-ISOLATE_OPTION: Final = "--isolate=true"
 SERVER_PATHS: Final = (
     ("clients",),
     *((server.listen_key,) for server in BACKING_SERVICES.values()),
@@ -101,6 +100,11 @@ class Conversion:
                 cause = f"still runs {self._application}, and is needed to convert it"
                 advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
                 raise ConflictError(entry, cause, next=advice)
+        if not any(self._application in report.specs for report in self._reports.values()):
+            # Without the service, the keys that Stead has derived would become the user's.
+            cause = "was stopped by Stead 0.5.0, and can be converted only while it runs"
+            advice = f"run {up} with that version, and then with this one"
+            raise ConflictError(self._application, cause, next=advice)
         if any(report.has_open_rollout for report in self._reports.values()):
             advice = f"wait for it, or finish it with Stead 0.5.0; then run {up}"
             raise ConflictError(self._application, "has an unfinished rollout", next=advice)
@@ -170,10 +174,7 @@ class Conversion:
         return self._is_isolated(self.list_specs())
 
     def _is_isolated(self, specs: Mapping[str, ServiceSpec]) -> bool:
-        if self._application in specs:
-            return specs[self._application].isolate
-        has_isolated_servers = any(spec.isolate for spec in specs.values())
-        return has_isolated_servers or ISOLATE_OPTION in self.record.options
+        return specs[self._application].isolate
 
     def _list_lost_servers(self) -> list[str]:
         loaded = {name for report in self._reports.values() for name in report.specs}
@@ -273,8 +274,6 @@ class Conversion:
             unstopped_hosts=tuple(sorted(login.to_entry() for login in unstopped)),
             data={name: DeclaredData(is_on_lost_host=True) for name in self._list_lost_servers()},
         )
-        if self._application not in specs:  # `stead down` has unloaded it.
-            return declaration
         data = declaration.data | self._build_data()
         return replace(declaration, sites=self._build_sites(), data=data)
 

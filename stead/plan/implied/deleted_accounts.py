@@ -25,7 +25,7 @@ def refuse_lasting_logins(inputs: Inputs, completed: CompletedFleet) -> None:
     for name, needs in inputs.state.fleet.declaration.needs.items():
         plan = inputs.fleet.plans.get(name)
         is_own_server = plan and plan.is_shipped and plan.text.partition("@")[0] in SQL_SERVERS
-        if not is_own_server or needs.disables_accounts or _has_unbuilt_client(inputs, name):
+        if not is_own_server or needs.disables_accounts:
             continue
         if accounts := list(_iter_deleted_accounts(inputs, completed, name)):
             raise ConflictError(
@@ -33,13 +33,6 @@ def refuse_lasting_logins(inputs: Inputs, completed: CompletedFleet) -> None:
                 f"runs a release on which {summarize_names(accounts)} would keep its login",
                 next=f"keep the account, run stead apply --rebuild {name}, and then delete it",
             )
-
-
-def _has_unbuilt_client(inputs: Inputs, name: str) -> bool:
-    """Return whether a client's account is unknown until the plan that follows its build."""
-    unbuilt = inputs.fleet.plans.keys() - inputs.needs.keys()
-    binds = (bind for client in unbuilt for bind in inputs.fleet.services[client].spec.binds)
-    return any(bind.group == inputs.get_group(name) for bind in binds)
 
 
 def _iter_deleted_accounts(inputs: Inputs, completed: CompletedFleet, name: str) -> Iterator[str]:

@@ -72,9 +72,9 @@ def test_the_default_for_jobs_does_not_retry_a_failed_change():
 
 @pytest.mark.parametrize("disables_accounts", [False, True])
 def test_an_account_is_deleted_only_if_the_running_server_would_disable_it(disables_accounts):
-    def parse(*accounts, **clients):
+    def parse(*accounts):
         secrets = {name: {"keys": [f"pg.default:accounts.{name}.password"]} for name in accounts}
-        service = {"pg": {"plan": "postgresql@17", "roles": ["db"]}, **clients}
+        service = {"pg": {"plan": "postgresql@17", "roles": ["db"]}}
         document = {"fleet": {"name": "shop"}, "hosts": {"h1": ["db"]}, "service": service}
         return parse_fleet_file(document | {"secret": secrets}, "-")
 
@@ -87,9 +87,6 @@ def test_an_account_is_deleted_only_if_the_running_server_would_disable_it(disab
     complete(parse("shop", "blog"), state)
     with nullcontext() if disables_accounts else pytest.raises(ConflictError):
         complete(parse("shop"), state)
-    # A client that is not built yet may turn out to declare the account.
-    client = {"plan": "redis", "roles": ["db"], "binds": ["postgresql:pg.default"]}
-    complete(parse("shop", blog=client), state)
 
 
 @pytest.mark.parametrize("hosts", [["me@h1"], ["me@h1", "h2"]])

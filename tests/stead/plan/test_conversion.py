@@ -102,6 +102,13 @@ def test_only_the_derived_keys_become_those_of_the_file(tmp_path):
     )
 
 
+def test_a_stopped_project_is_refused(tmp_path):
+    server = {"shop-postgresql": SPECS["shop-postgresql"]}
+    conversion = convert(tmp_path, reporting=[WEB2], reachable=[WEB2], specs=server)
+    with pytest.raises(ConflictError):
+        conversion.check(is_restore=True, may_leave_data=False)
+
+
 def test_a_lost_data_host_needs_a_decision_and_keeps_its_server(tmp_path):
     conversion = convert(tmp_path, reporting=[WEB2], reachable=[WEB2])
     with pytest.raises(UnavailableError):
