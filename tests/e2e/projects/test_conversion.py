@@ -206,7 +206,8 @@ def test_a_killed_conversion_resumes_and_the_project_then_grows_into_a_fleet(ann
     ann.run("status")
     ann.run("apply", "--dry-run")
     ann.run("up", code=Exit.CONFLICT)
-    assert ann.run("run", "greeter", "printenv", "API_TOKEN").stdout == "hunter2\n"
+    token = ann.run("run", "--env=fleet.toml", "greeter", "printenv", "API_TOKEN")
+    assert token.stdout == "hunter2\n"
 
 
 def test_a_restarted_project_converts_and_its_backup_restores_on_a_new_host(ann, old, lab):
