@@ -197,6 +197,9 @@ class FleetFile:
         if self.may_have_backups and (self.users or self.depot_url):
             settings["backup-to"] = f"{LOCATION}/{len(self.users)}"
             settings["backup-at"] = "@daily" if self.depot_url else "0 * * * *"
+            held_roles = {role for roles in self.hosts.values() for role in roles}
+            if self.users and self.depot_url and held_roles:
+                settings |= {"backup-to": "/backups", "backup-copy-role": min(held_roles)}
         if self.has_alerts:
             settings |= {"reboot-at": "@weekly", "reboot-window": f"{1 + len(self.users)}h"}
             settings["reboot-single-instances"] = bool(self.depot_url)

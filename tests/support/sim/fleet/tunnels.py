@@ -51,6 +51,12 @@ class SimulatedLogins:
     def record_hosts(self):
         """Do nothing, because simulated hosts have no SSH entries."""
 
+    def release_hosts(self):
+        """Do nothing, because simulated hosts have no locks."""
+
+    def lock_hosts_again(self):
+        return False
+
     def list_unlinked_hosts(self, state):
         return []
 
