@@ -37,10 +37,16 @@ from stead.plan import overlapping_updates, placement, ring_checks
 from stead.plan.certificates import choose_staged_authority, needs_certificates
 from stead.plan.configuration import build_drafts, describe_unowned_keys
 from stead.plan.data_and_backups import refuse_unprotected_data
-from stead.plan.declaration import build_declaration, declare_as_written, list_origin_keys
+from stead.plan.declaration import (
+    build_declaration,
+    declare_as_written,
+    list_former_hosts,
+    list_origin_keys,
+)
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import Completion, complete_file
+from stead.plan.leaving_hosts import list_lost_hosts
 from stead.plan.lines import PlanLine, hide_placeholders
 from stead.plan.placement import Layout
 from stead.plan.planner import LoginInputs, PlanInputs, build_plan
@@ -48,6 +54,7 @@ from stead.plan.port_conflicts import build_removed_drafts
 from stead.plan.postgresql_versions import choose_plans, list_new_clients
 from stead.plan.project_handover import check_projects
 from stead.plan.ring_state import RingState
+from stead.plan.secrets import lost_readers
 from stead.plan.secrets.versions import choose_secret_versions
 from stead.plan.starts_and_stops import plan_services
 from steadlib.errors import InputError, NotFoundError, SteadError, with_next
@@ -177,7 +184,8 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
     completion = complete_fleet(target, built, layout, options)
     # The versions of the secrets are a part of the declaration, and depend only on its hosts.
     only_hosts = Declaration(hosts=layout.hosts)
-    secrets = read_inputs(ring, completion.fleet, only_hosts, state, setup, options.rotated_secrets)
+    rotations = choose_rotations(target, completion.fleet, layout, state, options)
+    secrets = read_inputs(ring, completion.fleet, only_hosts, state, setup, rotations)
     fleet = choose_secret_versions(secrets, options.earlier_secrets)
     certificates = fetch_certificates(ring, fleet, state)
     staged_authority = choose_staged_authority(replace(secrets, fleet=fleet), certificates)
@@ -221,6 +229,18 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
         drift=(*plan.drift, *releases.drift, *obstacles, *setup.drift),
         unreported_drift=(*plan.unreported_drift, *releases.drift),
     )
+
+
+def choose_rotations(
+    target: Target, fleet: CompletedFleet, layout: Layout, state: RingState, options: ApplyOptions
+) -> tuple[str, ...]:
+    """Return the secrets that the user rotates, and the passwords of the hosts that are lost."""
+    if target.logins is None or not options.expels_hosts:
+        return options.rotated_secrets
+    lost_ids = list_lost_hosts(Declaration(former_hosts=list_former_hosts(layout, state)), state)
+    exposed = lost_readers.choose_rotations(state, lost_ids, fleet.services)
+    generated = (name for name in exposed if name in fleet.implied_secrets)
+    return tuple(dict.fromkeys([*options.rotated_secrets, *generated]))
 
 
 def complete_fleet(

@@ -12,7 +12,7 @@ follows as an ordinary change, with its guards and its rollback.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from stead.hosts.login import Login
 from stead.plan.build_records import Records
 from stead.plan.configuration import build_reference, read_config
 from stead.plan.declaration import name_selector
+from stead.plan.implied.database_logins import name_login_secret
 from stead.plan.implied.inputs import KeyPath
 from stead.plan.implied.project_listeners import LOOPBACK
 from stead.plan.ring_state import RingState
@@ -208,6 +209,15 @@ class Conversion:
             if server.password_key and all(map(self._is_first_version, keys)):
                 yield keys
 
+    def _name_shared_passwords(self, services: Collection[str]) -> dict[str, str]:
+        """Return the secret of each GROUP:KEY, so that the loss of a host can rotate it."""
+        names = {}
+        for client_key, server_key in self.list_shared_passwords():
+            if server_key.group.partition(".")[0] in services:
+                name = name_login_secret(self._application, client_key.key.partition(".")[0])
+                names |= dict.fromkeys((str(client_key), str(server_key)), name)
+        return names
+
     def _is_first_version(self, key: SecretKey) -> bool:
         """Return whether a key has the value that Stead has stored. A user's is versioned."""
         config = read_config(self._state.get_group(key.group))
@@ -251,6 +261,7 @@ class Conversion:
             name: DeclaredService(spec.render(), (self._get_role(name),))
             for name, spec in sorted(specs.items())
         }
+        secret_names = self._name_shared_passwords(services.keys())
         departed = {item.member_id: item.login for item in record.hosts.values() if item.departed}
         unstopped = map(Login.parse, (*departed.values(), *record.abandoned))
         declaration = Declaration(
@@ -269,6 +280,8 @@ class Conversion:
             checks_from_outside=record.checks_from_outside,
             needs={name: item.without_literals() for name, item in sorted(needs.items())},
             config_scopes={f"{name}.default": self._build_scope(name) for name in services},
+            secret_names=secret_names,
+            implied_secrets=tuple(sorted(set(secret_names.values()))),
             reader_roles={f"{name}.default": item.roles for name, item in services.items()},
             former_hosts=tuple(sorted(filter(None, {*departed, *record.hosts_to_expel}))),
             unstopped_hosts=tuple(sorted(login.to_entry() for login in unstopped)),

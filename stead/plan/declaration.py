@@ -7,7 +7,6 @@ member IDs, and `state.fleet.declaration` is the published declaration.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
 
 from stead.environments import FLEET_FILE, PRODUCTION
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
@@ -52,9 +51,6 @@ def build_declaration(
 ) -> Declaration:
     """Return a file's declaration. `records` has the builds, and the keys that signed them."""
     previous, unstopped = state.fleet.declaration, fleet.unstopped_hosts
-    former_hosts = previous.former_hosts
-    if layout.hosts != previous.hosts:
-        former_hosts = _list_former_hosts(state, listed_ids=list_pinned(layout))
     return Declaration(
         owner=fleet.owner,
         defaults_version=DEFAULTS_VERSION,
@@ -93,7 +89,7 @@ def build_declaration(
         secret_versions=declare_versions(fleet, state),
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
-        former_hosts=former_hosts,
+        former_hosts=list_former_hosts(layout, state),
         former_projects=previous.former_projects,
         unstopped_hosts=previous.unstopped_hosts if unstopped is None else unstopped,
     )
@@ -121,16 +117,19 @@ def list_origin_keys(fleet: FleetFile, records: Records) -> tuple[str, ...]:
     return (*fleet.origin_keys, *(key.text for key in records.keys.values()))
 
 
-def _list_former_hosts(state: RingState, listed_ids: Collection[str]) -> tuple[str, ...]:
-    """Return the hosts that have left the file, but are still members or can read a secret.
+def list_former_hosts(layout: Layout, state: RingState) -> tuple[str, ...]:
+    """Return the hosts that have just left the file, or that are members or readers still.
 
     `list_pinned` returns the member IDs of the hosts that a declaration or a layout lists.
     """
     previous = state.fleet.declaration
+    if layout.hosts == previous.hosts:
+        return previous.former_hosts
     secrets = (item for group in state.facts.groups.values() for item in group.secrets.values())
     remaining = set(state.members).union(*(secret.readers for secret in secrets))
-    once_listed = list_pinned(previous).union(previous.former_hosts)
-    return tuple(sorted(remaining.difference(listed_ids) & once_listed))
+    # The ring forgets a host that is switched off, although that still has the ring key.
+    once_listed = list_pinned(previous) | remaining.intersection(previous.former_hosts)
+    return tuple(sorted(once_listed - list_pinned(layout)))
 
 
 def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:

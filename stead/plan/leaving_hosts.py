@@ -3,9 +3,8 @@
 - A member whose line is deleted is removed once it has unloaded its services.
 - It stays while it claims a role, runs a service that the file does not manage, or is listed by
   another owner in the ring.
-- It also stays while it is unreachable. An expelled host could not learn that it has left the
-  file, and would run its former services and jobs again after a boot. `stead host remove` expels
-  such a host.
+- An unreachable one is *lost*. It is expelled without being stopped, also if the ring has forgotten
+  it, because its disk still has the ring key.
 """
 
 from __future__ import annotations
@@ -25,12 +24,21 @@ from supervisor.model.storage.project_paths import BACKUP_SUFFIXES
 def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[FleetHost]:
     """Return the members that will have nothing left to run under this declaration."""
     former = [state.members[key] for key in declaration.former_hosts if state.is_reachable(key)]
-    former = [host for host in former if host.member_id not in state.list_foreign_hosts()]
-    return [
-        host
-        for host in former
-        if not host.claimed_roles and list_services(host, state) <= _list_managed_services(host)
-    ]
+    return [host for host in former if _is_unused(host.member_id, state)]
+
+
+def list_lost_hosts(declaration: Declaration, state: RingState) -> list[str]:
+    """Return the IDs of the unreachable hosts that have left the file, but have the ring key."""
+    lost = set(declaration.former_hosts).difference(state.list_reachable(), state.facts.expelled)
+    return sorted(member_id for member_id in lost if _is_unused(member_id, state))
+
+
+def _is_unused(member_id: str, state: RingState) -> bool:
+    if member_id in state.list_foreign_hosts():
+        return False
+    if (host := state.members.get(member_id)) is None:
+        return True
+    return not host.claimed_roles and list_services(host, state) <= _list_managed_services(host)
 
 
 def list_services(host: FleetHost, state: RingState) -> set[str]:
@@ -62,3 +70,14 @@ def _list_managed_services(host: FleetHost) -> set[str]:
 def describe_removal(host: FleetHost) -> PlanLine:
     reason = "it has left the file, so it is stopped, and loses the ring key and its secrets"
     return PlanLine("expel", f"host {host.label}", reason, is_removal=True)
+
+
+def describe_loss(member_id: str, state: RingState) -> PlanLine:
+    entries = {host.member_id: key for key, host in state.fleet.declaration.hosts.items()}
+    name = entries.get(member_id) or state.name_members([member_id])[0]
+    reason = (
+        "it has left the file and is unreachable, so the ring key is replaced; keep it shut down, "
+        "because it would start its services again"
+    )
+    advice = "start the host, so that Stead can stop it and delete its secrets"
+    return PlanLine("expel", f"host {name}", reason, is_removal=True, advice=advice)

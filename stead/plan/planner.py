@@ -342,13 +342,23 @@ def _plan_logins(inputs: PlanInputs, new: Declaration) -> tuple[list[Step], list
         last_steps.append(plan_steps.UnlinkHosts(lines=lines, network=network))
     if network.broken:
         last_steps.append(plan_steps.ReportBrokenLink(lines=link_lines))
-    if logins.may_expel and (leaving := leaving_hosts.list_leaving_hosts(new, state)):
-        lines = tuple(map(leaving_hosts.describe_removal, leaving))
+    if logins.may_expel and (expulsion := _plan_expulsion(new, state)):
         if inputs.fleet.aws_roles:
-            first_steps.append(plan_steps.CopyRingKeyToCloud(lines=lines))
-        member_ids = frozenset(host.member_id for host in leaving)
-        last_steps.append(plan_steps.ExpelHosts(lines=lines, member_ids=member_ids))
+            first_steps.append(plan_steps.CopyRingKeyToCloud(lines=expulsion.lines))
+        last_steps.append(expulsion)
     return first_steps, last_steps
+
+
+def _plan_expulsion(new: Declaration, state: RingState) -> plan_steps.ExpelHosts | None:
+    lines = {
+        host.member_id: leaving_hosts.describe_removal(host)
+        for host in leaving_hosts.list_leaving_hosts(new, state)
+    }
+    for member_id in leaving_hosts.list_lost_hosts(new, state):
+        lines[member_id] = leaving_hosts.describe_loss(member_id, state)
+    if not lines:
+        return None
+    return plan_steps.ExpelHosts(lines=tuple(lines.values()), member_ids=frozenset(lines))
 
 
 def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:

@@ -72,6 +72,7 @@ class RingFacts(Struct, kw_only=True):
     role_keys: dict[str, RoleKey] = {}
     reader_keys: dict[str, str] = {}  # The public key of every reader of a secret, by its ID.
     jobs: dict[str, list[str]] = {}  # The services that have jobs, by member ID.
+    expelled: list[str] = []  # The IDs of the hosts that cannot obtain the present ring key.
     missing_hosts_reason: str = ""  # Why some running hosts may not be in this host's ring.
 
 

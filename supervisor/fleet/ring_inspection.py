@@ -17,6 +17,7 @@ from contextlib import suppress
 from hart.image.rules import UnsavedData
 from steadlib.errors import InputError
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.rings.ring_key import get_current_keys
 from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.base import clock
@@ -41,11 +42,13 @@ from supervisor.fleet.planning_messages import (
 )
 from supervisor.fleet.secrets import handlers  # noqa: F401 (This registers them.)
 from supervisor.fleet.secrets.facts import inspect_secrets, list_excluded, list_reader_keys
+from supervisor.gossip.keys.expulsion import is_locked_out
 from supervisor.gossip.keys.identity import member_id
 from supervisor.model.groups.census import TurnStep
 from supervisor.model.groups.jobs import all_jobs
 from supervisor.model.role_names import validate_role
 from supervisor.model.spec.spec import ServiceGroup
+from supervisor.ring.absent_members import read_primary_key_id
 from supervisor.ring.admission.secret_permits import read_rules_text, rules_key
 
 
@@ -67,12 +70,26 @@ async def inspect_ring(host: Host, request: InspectRing, say: ProgressCallback) 
         role_keys=role_keys,
         reader_keys=list_reader_keys(host),
         jobs=list_jobs(host),
+        expelled=list_expelled(host),
         missing_hosts_reason=host.ring.missing_instances_reason,
         groups={
             name: inspect_group(view, ServiceGroup.parse(name))
             for name in sorted(stored_groups.union(host.census.groups, view.declared_groups))
         },
     )
+
+
+def list_expelled(host: Host) -> list[str]:
+    """Return the hosts that an expulsion has locked out, and that have not got the key again."""
+    if host.ring.keyring.primary is None:
+        return []
+    keys, absent, expelled = get_current_keys(host), host.ring.absent_members.by_id, []
+    for member in keys.expelled:
+        row = absent.get(member)
+        key_id = row.key_id if row else read_primary_key_id(host.records, member)
+        if is_locked_out(keys, member, key_id):
+            expelled.append(member.hex())
+    return expelled
 
 
 @handler()

@@ -177,7 +177,7 @@ def plan_departure(
     }
     reachable = tuple(entry for entry in member_ids if entry not in unreachable)
     removal = survey_removal(connections, reachable, state.fleet, shared_ids)
-    expelled = [key for key in lost if key in state.members and key not in shared_ids]
+    expelled = sorted(lost.keys() - shared_ids - set(state.facts.expelled))
     departure = Departure(
         project=project,
         options=options,
@@ -205,17 +205,17 @@ def plan_departure(
 def _find_stranded(
     connections: Connections, state: RingState, leaving_ids: Collection[str]
 ) -> dict[str, LostHost]:
-    """Return the other members that are unreachable and unused, but still have the ring key.
+    """Return the other hosts that are unreachable and unused, but still have the ring key.
 
     Either their host has been reinstalled, or the command that removed them was interrupted.
     """
     declaration = state.fleet.declaration
     stranded = {
-        member_id: LostHost(name=state.members[member_id].name)
-        for member_id in state.members.keys() & declaration.former_hosts
+        member_id: LostHost(name=state.name_members([member_id])[0])
+        for member_id in set(declaration.former_hosts).difference(state.facts.expelled)
     }
     for entry, host in declaration.hosts.items():
-        if entry in connections.entries and host.member_id in state.members:
+        if entry in connections.entries and host.member_id:
             present_id = _read_member_id(connections, entry)
             if present_id and present_id != host.member_id:
                 name = str(Login.parse(entry))

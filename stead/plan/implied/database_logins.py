@@ -253,3 +253,8 @@ def _check_names(inputs: Inputs, client: Client) -> None:
             f"its data in {database} as {user}",
             next=advice,
         )
+
+
+def name_login_secret(service: str, kind: str) -> str:
+    """Return the name of the generated password with which a service logs in to a server."""
+    return f"{service}_{kind}"

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from hart.runtime.database_url import SSL_MODE_PATH, URL_BIND, URL_PATH
-from stead.plan.implied.database_logins import Client
+from stead.plan.implied.database_logins import Client, name_login_secret
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from stead.plan.lines import plan_risk
 from supervisor.fleet.core.declaration import parse_spec
@@ -23,7 +23,7 @@ from supervisor.fleet.core.owners import FLEET_FILE
 
 def imply_url(inputs: Inputs, client: Client, server_path: KeyPath) -> Iterator[Implied]:
     """Yield the password of the server and of the URL, and the variable that turns TLS off."""
-    service, name = client.service, f"{client.service}_{client.kind}"
+    service, name = client.service, name_login_secret(client.service, client.kind)
     server_key = inputs.build_key(client.server, ".".join(server_path))
     is_chosen = inputs.is_chosen(service, URL_PATH)
     if is_chosen and (_has_server(inputs, client) or inputs.is_stated(service, URL_PATH)):

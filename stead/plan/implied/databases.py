@@ -30,7 +30,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import TABLE
 from stead.files.fleet_file import LOCAL_HOST
-from stead.plan.implied.database_logins import Client, is_server
+from stead.plan.implied.database_logins import Client, is_server, name_login_secret
 from stead.plan.implied.database_url import imply_url
 from stead.plan.implied.inputs import Implied, Inputs, KeyPath
 from steadlib.errors import ConfigError
@@ -195,7 +195,7 @@ def _imply_password(
     keys = [inputs.build_key(service, ".".join(path)) for service, path in places]
     are_chosen = [inputs.is_chosen(service, path) for service, path in places]
     if not any(are_chosen):
-        yield inputs.generate(f"{first.service}_{first.kind}", keys)
+        yield inputs.generate(name_login_secret(first.service, first.kind), keys)
     elif not all(are_chosen):
         raise ConfigError(
             inputs.locate(first.service),

@@ -29,8 +29,7 @@ def choose_rotations(
 ) -> tuple[str, ...]:
     """Return the names of the secrets to rotate. `services` are those that stay declared."""
     declaration = state.fleet.declaration
-    groups = declaration.list_groups()
-    known = set[str]().union(*(list_known_keys(state, key, groups) for key in member_ids))
+    known = _list_keys_with_known_value(state, set(member_ids))
     names = []
     for name in declaration.implied_secrets:
         keys = list_keys(declaration, name)
@@ -38,6 +37,18 @@ def choose_rotations(
         if any(map(_is_login_password, keys)) and keys & known and users.issubset(services):
             names.append(name)
     return tuple(sorted(names))
+
+
+def _list_keys_with_known_value(state: RingState, member_ids: set[str]) -> set[str]:
+    """Return each GROUP:KEY whose declared version one of the members can read."""
+    declaration, known = state.fleet.declaration, set()
+    for group in declaration.list_groups():
+        for name, secret in state.get_group(group).secrets.items():
+            key, version = split_name(name)
+            is_declared = version == declaration.secret_versions.get(f"{group}:{key}", 0)
+            if is_declared and not member_ids.isdisjoint(secret.readers):
+                known.add(f"{group}:{key}")
+    return known
 
 
 def list_keys(declaration: Declaration, name: str) -> set[str]:

@@ -10,7 +10,7 @@ The *contact* is the host that receives the requests for the whole ring. In a fl
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from stead.hosts.fleet_operations import ReplaceDepotToken
 from stead.hosts.operations import ExportRingKey
@@ -20,7 +20,7 @@ from stead.targets.ssh import teardown
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.earlier_hosts import list_earlier_hosts
 from steadlib.cli.console import say
-from steadlib.errors import SteadError, UnavailableError
+from steadlib.errors import NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.fleet.core.depot_access import find_declared_depot_host
@@ -31,7 +31,7 @@ from supervisor.model.messages.ring import DepartRing
 def expel_idle_hosts(
     connections: Connections, planned_ids: Collection[str], store_ring_key: RingKeyCopy | None
 ) -> None:
-    """Stop and expel those of the planned members that have unloaded their services by now."""
+    """Stop and expel those of the planned members that are lost, or have unloaded by now."""
     state = connections.read_state(connections.contact)
     member_ids = [
         host.member_id
@@ -41,7 +41,9 @@ def expel_idle_hosts(
     entries = _find_entries(connections, member_ids)
     surveys = teardown.survey_hosts(connections, list(entries.values()))
     teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
-    expel_members(connections, member_ids, store_ring_key)
+    lost_ids = leaving_hosts.list_lost_hosts(state.fleet.declaration, state)
+    lost_ids = [member_id for member_id in lost_ids if member_id in planned_ids]
+    expel_members(connections, [*member_ids, *lost_ids], store_ring_key)
     stopped = {key for key, entry in entries.items() if entry not in connections.failures}
     if names := state.name_members(set(member_ids) - stopped):
         raise UnavailableError(
@@ -91,7 +93,8 @@ def expel_members(
         return
     for member_id in member_ids:
         request = DepartRing(member=member_id, reason="it was removed from the fleet")
-        connections.open_contact().send(request)
+        with suppress(NotFoundError):  # The ring forgets a member that has long been switched off.
+            connections.open_contact().send(request)
     # `stead ring expel` cannot make up for the later steps, so they also follow a failure.
     with ExitStack() as later_steps:
         later_steps.callback(_replace_depot_token, connections)

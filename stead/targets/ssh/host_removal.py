@@ -74,7 +74,7 @@ def survey_removal(
 def identify_members(
     connections: Connections, entries: Iterable[str], state: FleetState
 ) -> list[str]:
-    """Return the IDs of the hosts in the ring. Refuse a host that another line also names."""
+    """Return the IDs of the hosts that have the ring key. Refuse one that another line names."""
     member_ids = set()
     for entry in entries:
         if declared := state.declaration.hosts.get(entry):
@@ -84,4 +84,6 @@ def identify_members(
     for key, declared in state.declaration.hosts.items():
         if key in connections.fleet.hosts and declared.member_id in member_ids:
             raise UsageError(key, "is the same host, and stays in the file", next=f"name {key}")
-    return sorted(member_ids & {host.member_id for host in state.hosts})
+    # A listed host counts even if the ring has forgotten it, because it has long been switched off.
+    known_ids = state.declaration.list_member_ids().union(host.member_id for host in state.hosts)
+    return sorted(member_ids & known_ids)

@@ -264,7 +264,7 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # If the file has dropped `alerts`, the time at which their webhook was stored. The hosts delete
     # exactly that webhook, and keep one that an operator stores later.
     withdrawn_webhook_stamp: float = 0.0
-    # The IDs of hosts that have left the file, but are still in the ring or can read a secret. The
+    # The IDs of hosts that have left the file, but may still have the ring key or a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
     former_projects: tuple[str, ...] = ()  # The owners that the fleet file has taken over.

@@ -139,6 +139,23 @@ def test_a_lost_host_is_expelled_and_returns_only_when_it_is_listed_and_stopped(
     ann.run("status")
 
 
+def test_deleting_the_line_of_a_lost_host_replaces_the_ring_key(lab, ann):
+    first, second = lab.boot(2)
+    create_repository(ann, first, second)
+    ann.run("apply")
+    key = read_ring_keys(lab, first)
+    lab.power_off(second)
+    lab.run_checked(first, "systemctl restart stead")  # The ring forgets the member.
+    ann.commit("fleet.toml", format_hosts(second), "")
+
+    ann.run("apply", code=Exit.CONFLICT)
+    assert read_ring_keys(lab, first) == key
+    ann.run("apply", "--yes")
+    assert read_ring_keys(lab, first) not in ("", key)
+    ann.run("apply", "--dry-run")
+    ann.run("status", "--check")
+
+
 def start_older_fleet(lab, ann, hosts):
     """Apply a fleet without isolation with Stead 0.5.0."""
     old = OldLaptop(lab, build_released("5c25f994"), ann.home)

@@ -30,7 +30,7 @@ def test_a_former_host_leaves_if_the_fleet_manages_all_its_services():
     "fields",
     [{"former_hosts": ()}, {"is_reachable": False}, {"claimed_roles": ["web"]}],
 )
-def test_a_host_stays_if_it_was_never_listed_is_unreachable_or_claims_a_role(fields):
+def test_a_host_is_not_stopped_if_it_was_never_listed_is_unreachable_or_claims_a_role(fields):
     assert not leaves(**fields)
 
 

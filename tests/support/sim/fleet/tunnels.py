@@ -12,8 +12,10 @@ from stead.apply.target import Target
 from stead.hosts import network_rules
 from stead.hosts.ring import encode_config
 from stead.plan import isolation_defaults, plan_steps
+from stead.plan.leaving_hosts import list_lost_hosts
 from stead.plan.network_plan import get_network, list_default_groups, read_config
 from steadlib.files import write_atomic
+from supervisor.features.expulsion.messages import ExpelMember
 from supervisor.features.private_network import routes
 from supervisor.features.private_network.rules import STATUS_FILE, TunnelStatus
 from supervisor.fleet.core.owners import FLEET_FILE
@@ -43,7 +45,7 @@ def list_tunnel_members(host):
 
 
 class SimulatedLogins:
-    """What SshLogins does for the private network."""
+    """What SshLogins does for the private network, and for hosts that are lost."""
 
     def __init__(self, fleet, ring):
         self._fleet, self._ring = fleet, ring
@@ -65,6 +67,13 @@ class SimulatedLogins:
             self.link(step.network.joining | step.network.broken)
         elif isinstance(step, plan_steps.UnlinkHosts):
             self._unlink(step.network.leaving | step.network.idle)
+        elif isinstance(step, plan_steps.ExpelHosts):
+            self._expel_lost_hosts(step.member_ids)
+
+    def _expel_lost_hosts(self, planned_ids):
+        state = self._ring.fetch_state()
+        for member_id in sorted(planned_ids & set(list_lost_hosts(state.fleet.declaration, state))):
+            self._ring.send(ExpelMember(member=member_id, keeps_tokens=True))
 
     def link(self, member_ids, groups=()):
         """Make the hosts users. Only Stead 0.5.0 has listed `groups`."""
