@@ -53,9 +53,10 @@ from supervisor.model.groups.web_table import WEB_KEY
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
-from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.spec.spec import DesiredState, ServiceSpec
 
 URL_KEY: Final = ".".join(URL_PATH)
+ISOLATE_OPTION: Final = "--isolate=true"  # In the record's options.
 SERVER_PATHS: Final = (
     ("clients",),
     *((server.listen_key,) for server in BACKING_SERVICES.values()),
@@ -101,11 +102,6 @@ class Conversion:
                 cause = f"still runs {self._application}, and is needed to convert it"
                 advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
                 raise ConflictError(entry, cause, next=advice)
-        if not any(self._application in report.specs for report in self._reports.values()):
-            # Without the service, the keys that Stead has derived would become the user's.
-            cause = "was stopped by Stead 0.5.0, and can be converted only while it runs"
-            advice = f"run {up} with that version, and then with this one"
-            raise ConflictError(self._application, cause, next=advice)
         if any(report.has_open_rollout for report in self._reports.values()):
             advice = f"wait for it, or finish it with Stead 0.5.0; then run {up}"
             raise ConflictError(self._application, "has an unfinished rollout", next=advice)
@@ -137,15 +133,17 @@ class Conversion:
     # --- Services
 
     def list_specs(self) -> dict[str, ServiceSpec]:
-        """Return the spec of each loaded service. Raise ConflictError if its hosts disagree."""
+        """Return the spec of each service. Raise ConflictError if its hosts disagree."""
         specs: dict[str, ServiceSpec] = {}
         reports = self._reports.values()
         unstarted = {name for item in reports for name in item.specs if name not in item.releases}
         for member_id, report in sorted(self._reports.items()):
             for name, text in report.specs.items():
                 spec = dataclasses.replace(parse_spec(text), other={})
+                release = self._find_recorded_release(name)
                 if name not in unstarted:
                     release = report.releases[name]
+                if release:
                     spec = dataclasses.replace(spec, ident=Ident.parse(release))
                 if specs.setdefault(name, spec) != spec:
                     raise ConflictError(
@@ -155,7 +153,27 @@ class Conversion:
                         next="run stead up with Stead 0.5.0; if the settings still differ, compare "
                         "them with stead --on HOST export, and make them equal",
                     )
+        if self._application not in specs:
+            specs[self._application] = self._build_stopped_spec()
         return specs | self._build_lost_specs(specs)
+
+    def _find_recorded_release(self, service: str) -> str:
+        if service != self._application:
+            return self.record.servers.get(service.removeprefix(f"{self._application}-"), "")
+        states, deployments = self.record.states, self.record.deployments
+        if states:  # After a rollback, this is not the newest deployment.
+            return states[-1].deployment.release
+        return deployments[-1].release if deployments else ""
+
+    def _build_stopped_spec(self) -> ServiceSpec:
+        """Return the application after `stead down`, with which Stead 0.5.0 has unloaded it."""
+        release = self._find_recorded_release(self._application)
+        return ServiceSpec(
+            ident=Ident.parse(release or f"{self._fleet.origin}/{self._application}"),
+            instance=self._application,
+            isolate=ISOLATE_OPTION in self.record.options,
+            desired=DesiredState.DOWN,
+        )
 
     def _build_lost_specs(self, loaded: Mapping[str, ServiceSpec]) -> dict[str, ServiceSpec]:
         """Return the servers of a lost data host, so that no later command starts them empty."""
@@ -179,7 +197,7 @@ class Conversion:
 
     def _list_lost_servers(self) -> list[str]:
         loaded = {name for report in self._reports.values() for name in report.specs}
-        return sorted(self.list_specs().keys() - loaded)
+        return sorted(self.list_specs().keys() - loaded - {self._application})
 
     def list_releases(self) -> list[str]:
         """Return the releases that run, and then the earlier ones, newest first."""

@@ -82,7 +82,7 @@ def _convert(
     )
     if not conversion.is_isolated:
         refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
-    needs = _fetch_needs(ring, conversion, reports)
+    needs = _fetch_needs(ring, project.service, conversion, reports)
     records = _record_builds(project, target, state, conversion, reports)
     declaration = conversion.declare(_mark_lossy_redis(records, needs), needs)
     say(f"converting {project.service}, which Stead 0.5.0 can no longer change afterwards")
@@ -158,12 +158,13 @@ def _mark_lossy_redis(records: Records, needs: Mapping[str, PackageNeeds]) -> Re
 
 
 def _fetch_needs(
-    ring: Ring, conversion: Conversion, reports: Mapping[str, RecordedProject]
+    ring: Ring, application: str, conversion: Conversion, reports: Mapping[str, RecordedProject]
 ) -> dict[str, PackageNeeds]:
     """Return what each running release declares. Only its own hosts have it installed."""
     specs, needs = conversion.list_specs(), dict[str, PackageNeeds]()
     for member_id, report in reports.items():
-        unknown = (spec for name, spec in specs.items() if name in report.specs.keys() - needs)
+        installed = {*report.specs, application} - needs.keys()
+        unknown = (spec for name, spec in specs.items() if name in installed)
         if drafts := {str(spec.service_group): GroupDraft(spec=spec.render()) for spec in unknown}:
             needs |= ring.send_to(member_id, ReadNeeds(drafts=drafts))
     return needs

@@ -210,7 +210,7 @@ def test_a_killed_conversion_resumes_and_the_project_then_grows_into_a_fleet(ann
     assert token.stdout == "hunter2\n"
 
 
-def test_a_restarted_project_converts_and_its_backup_restores_on_a_new_host(ann, old, lab):
+def test_a_stopped_project_converts_and_its_backup_restores_on_a_new_host(ann, old, lab):
     host, spare = lab.boot(2)
     create_stateful_project(old, "postgresql")
     old.run("up", f"--host={host}")
@@ -222,8 +222,6 @@ def test_a_restarted_project_converts_and_its_backup_restores_on_a_new_host(ann,
     old.run("down", "--yes")
     ann.folder = old.folder
 
-    ann.run("up", "--yes", code=Exit.CONFLICT)
-    old.run("up")
     ann.run("up", "--yes")
     assert lab.get(host, DOMAIN, secure=False) == "second calm"
     assert query(lab, host, "TABLE notes").split() == ["first", "second"]

@@ -9,6 +9,7 @@ from stead.files.project_translation import Circumstances, translate
 from stead.plan.build_records import NO_RECORDS
 from stead.plan.conversion import Conversion
 from stead.plan.ring_state import RingState
+from stead.plan.secrets.lost_readers import list_keys
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.conversion_messages import RecordedProject
 from supervisor.fleet.core.declaration_validation import validate
@@ -102,11 +103,33 @@ def test_only_the_derived_keys_become_those_of_the_file(tmp_path):
     )
 
 
-def test_a_stopped_project_is_refused(tmp_path):
+def test_a_stopped_project_stays_stopped_with_its_releases_and_derived_keys(tmp_path):
+    record = replace(
+        RECORD, hosts={"b": RECORD.hosts["b"]}, data_host="b", options=("--isolate=true",)
+    )
     server = {"shop-postgresql": SPECS["shop-postgresql"]}
-    conversion = convert(tmp_path, reporting=[WEB2], reachable=[WEB2], specs=server)
-    with pytest.raises(ConflictError):
-        conversion.check(is_restore=True, may_leave_data=False)
+    conversion = convert(
+        tmp_path, reporting=[WEB2], reachable=[WEB2], record=record, specs=server, releases={}
+    )
+    conversion.check(is_restore=False, may_leave_data=False)
+
+    declaration = conversion.declare(NO_RECORDS, {})
+
+    validate(declaration)
+    application, server = (item.parse() for item in declaration.services.values())
+    assert (str(application.ident), str(server.ident)) == (RELEASE, SERVER_RELEASE)
+    assert application.isolate
+    assert not application.should_run
+    assert declaration.config_scopes["shop.default"].secret_keys == ("postgresql.password",)
+
+
+def test_the_loss_of_a_host_can_rotate_the_generated_password(tmp_path):
+    declaration = convert(tmp_path).declare(NO_RECORDS, {})
+    (name,) = declaration.implied_secrets
+    assert list_keys(declaration, name) == {
+        "shop.default:postgresql.password",
+        "shop-postgresql.default:accounts.app.password",
+    }
 
 
 def test_a_lost_data_host_needs_a_decision_and_keeps_its_server(tmp_path):
