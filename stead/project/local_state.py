@@ -6,7 +6,6 @@ from pathlib import Path
 
 from stead.hosts.local_state import get_last_hosts_path
 from stead.project.backups.lineage import LastDeployment
-from steadlib.files import make_dirs, write_atomic
 
 
 def read_last_deployment(directory: Path, service: str) -> LastDeployment:
@@ -17,11 +16,3 @@ def read_last_deployment(directory: Path, service: str) -> LastDeployment:
         return LastDeployment(logins, int(generation), base_backup.strip())
     except FileNotFoundError, ValueError:
         return LastDeployment(logins)
-
-
-def save_last_deployment(directory: Path, service: str, last: LastDeployment) -> None:
-    hosts_file = get_last_hosts_path(directory, service)
-    make_dirs(hosts_file.parent, mode=0o700)
-    write_atomic(hosts_file, "".join(f"{login}\n" for login in last.logins).encode(), durable=False)
-    text = f"{last.generation} {last.base_backup}\n"
-    write_atomic(Path(f"{hosts_file}.generation"), text.encode(), durable=False)

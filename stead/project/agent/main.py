@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from stead.agent.channel import Channel
 from stead.agent.dispatch import Handler, index_handlers, respond
 from stead.agent.lock import take_lock
-from stead.hosts.operations import Lock, ReadFile, ReadSnapshot, Unlock
+from stead.hosts.operations import Lock, Unlock
 from stead.hosts.protocol import (
     ABILITIES,
     JOURNAL_FILE,
@@ -21,9 +20,6 @@ from stead.hosts.protocol import (
     Hello,
     Response,
 )
-from steadlib.errors import UnavailableError
-from steadlib.messages import from_plain
-from supervisor.base.control.client import error_from_wire
 from supervisor.model.storage.project_paths import PROJECTS_DIR
 lazy from stead.agent import (
     builds_and_transfers,
@@ -102,20 +98,6 @@ def dispatch(call: Call, channel: Channel, *, is_read_only: bool = False) -> Res
     return respond(call, next(tables, {}), channel)
 
 
-def read_snapshot(request: ReadSnapshot, channel: Channel) -> list[Response | None]:
-    replies: list[Response | None] = [None] * len(request.queries)
-    for index, query in enumerate(request.queries):
-        if query.operation == ReadFile.wire_name():
-            with suppress(OSError):
-                path = Path(from_plain(query.fields, ReadFile, thing="query").path)
-                replies[index] = Response(chunk=path.read_bytes(), result=None)
-        elif (response := dispatch(query, channel)).error is None:
-            replies[index] = response
-        elif isinstance(error_from_wire(response.error), UnavailableError):
-            break  # Each further query would wait for a supervisor that hangs.
-    return replies
-
-
 def acquire_lock(request: Lock, channel: Channel) -> None:
     """Lock the host or a build directory until this process exits, or releases the host."""
     _held_locks[request.path] = take_lock(request.path, request.holder, channel.say)
@@ -134,4 +116,7 @@ def serve(channel: Channel, host_id: str, *, is_read_only: bool = False) -> None
         channel.send(dispatch(channel.receive(), channel, is_read_only=is_read_only))
 
 
-OPERATIONS = (acquire_lock, release_lock, read_snapshot)
+OPERATIONS = (
+    acquire_lock,
+    release_lock,
+)

@@ -1,19 +1,6 @@
 """The reply types of agent operations."""
 
-from msgspec import Struct, field
-
-from stead.hosts.replies import HeldPackages
-from supervisor.backups.log_catalog import LogEntry
-from supervisor.backups.snapshots import Snapshot
-
-
-class Inventory(HeldPackages, kw_only=True):
-    """A host's packages and projects."""
-
-    projects: list[str] = field(default_factory=list)
-    has_nft: bool = False
-    # The projects' services that have lost all of their files.
-    emptied_services: list[str] = field(default_factory=list)
+from msgspec import Struct
 
 
 class Package(Struct, kw_only=True):
@@ -34,49 +21,3 @@ class Package(Struct, kw_only=True):
     accepts_any_variable: bool = False
     connections: list[str] | None = None  # The keys of [connections], if the plan has that table.
     process_connections: list[str] = []  # The keys that only some processes have.
-
-
-class Claim(Struct, kw_only=True):
-    """The ports on one host, and the domains in its ring, that belong to a service group."""
-
-    group: str
-    ports: list[int] = []
-    domains: list[str] = []
-    has_only_paths: bool = False  # Whether the group shares its domains, serving paths like /api.
-
-
-class CopySurvey(Struct, kw_only=True):
-    needed_bytes: int  # The space that a copy of this host's data needs.
-    available_bytes: int  # The space that this host has for a copy.
-    free_port: int
-    data_bytes: int = 0  # The additional space that a restore of this host's data needs.
-
-
-class BackupStatus(Struct, kw_only=True):
-    """A serialized BackupState and the host's current time.
-
-    `state`, `notes` and `extra` together have the fields of the BackupState.
-    """
-
-    state: dict[str, object]
-    notes: list[str] = []
-    extra: dict[str, object] = {}
-    now: float
-
-
-class SourceContents(Struct, kw_only=True):
-    """The backups or the log entries in a repository, and the key that opens it."""
-
-    key: str
-    snapshots: list[Snapshot] = []
-    log: list[LogEntry] = []
-    problem: str = ""  # Why the host's last commits are missing from the log.
-
-
-class BackupReleases(Struct, kw_only=True):
-    """The fields of `BackupSettings` that say what was running."""
-
-    commit: str = ""
-    is_dirty: bool = False
-    releases: dict[str, str] = {}
-    groups: dict[str, object] = {}

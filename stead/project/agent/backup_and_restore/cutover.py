@@ -23,10 +23,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from stead.agent.channel import Channel
 from stead.agent.lock import take_lock
 from stead.hosts.operations import ListVersions
-from stead.hosts.preflight import PROGRAM
 from stead.hosts.protocol import JOURNAL_FILE, LOCK_PATH
 from stead.project.agent import group_state, projects
 from stead.project.agent.backup_and_restore import staging
@@ -42,32 +40,28 @@ from stead.project.backups.cutover_rules import (
 )
 from stead.project.stored_options import read_options
 from steadlib.cli.console import say
-from steadlib.errors import NotFoundError, SteadError
+from steadlib.errors import SteadError
 from steadlib.files import fsync_dir, write_atomic
 from steadlib.messages import from_plain, to_plain
 from steadlib.polling import poll_until
 from supervisor.backups import work_directory
 from supervisor.backups.data_directory import Exchange
 from supervisor.backups.databases import is_loaded
-from supervisor.base import clock
 from supervisor.client.local_root import ROOT
 from supervisor.client.local_supervisor import send
-from supervisor.features.projects.data_marks import DataMark, iter_marks
+from supervisor.features.projects.data_marks import iter_marks
 from supervisor.features.projects.services import (
     OUTCOMES_GROUP,
-    list_project_groups,
     select_project_services,
 )
 from supervisor.model.messages.deploy import IgnoreLostMembers
-from supervisor.model.messages.file import RemoveFile, UploadFile
-from supervisor.model.messages.host_file import GetGroupDocuments, GetHostState
+from supervisor.model.messages.file import UploadFile
+from supervisor.model.messages.host_file import GetGroupDocuments
 from supervisor.model.messages.ring import ListMembers
 from supervisor.model.messages.service import LoadService, LoadSpec, StartService, UnloadService
 from supervisor.model.messages.service_status import GetStatus
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.storage.project_paths import PROJECTS_DIR
-from supervisor.systemd.host_setup import run_system_command
-from supervisor.systemd.systemd_unit import SELINUX_LAUNCHER
 
 SERVICE_TIMEOUT_S: Final = 300  # The timeout for starting or stopping a service.
 # The timeout for resuming a service after a rollback. It is short because an application that has
@@ -77,20 +71,6 @@ GOSSIP_TIMEOUT_S: Final = 30.0
 # The maximum number of versions in an announcement, which is subject to the file size limit.
 VERSIONS_MAX: Final = 100
 POLL_S: Final = 0.5
-UNIT_PATH: Final = Path("/etc/systemd/system/stead-restore.service")
-UNIT_TEXT: Final = f"""[Unit]
-Description=Complete or roll back an interrupted stead restore
-After=stead.service
-ConditionPathExistsGlob={PROJECTS_DIR}/*/{JOURNAL_FILE}
-
-[Service]
-ExecStart={SELINUX_LAUNCHER} {PROGRAM} agent --settle-restores
-Restart=on-failure
-RestartSec=10
-
-[Install]
-WantedBy=multi-user.target
-"""
 
 
 def read_journal(service: str) -> Journal | None:
@@ -109,102 +89,10 @@ def write_journal(service: str, journal: Journal) -> Journal:
     return journal
 
 
-def begin_cutover(request: operations.BeginCutover) -> None:
-    """Record the state needed for a rollback and start the unit that waits for the lock."""
-    specs = send(GetHostState()).services
-    status_by_service = {row.service: row for row in send(GetStatus())}
-    journal = Journal(
-        id=request.name,
-        by=request.by,  # The user who started the restore.
-        restore=request.restore,
-        lost_members=request.lost_members,
-        boot_id=read_boot_id(),
-        coordinator=request.coordinator,
-        is_coordinator=request.coordinator == send(GetSupervisorStatus()).member_id,
-        load=request.load,  # The command that starts the application with the restored data.
-        services=[
-            FormerService(
-                name=name,
-                spec=specs[name],
-                release=status_by_service[name].release or "",
-                desired=status_by_service[name].desired or "",
-                state=status_by_service[name].state,
-            )
-            for name in reversed(select_project_services(request.service, status_by_service))
-            if name in specs
-        ],
-        groups={
-            group: group_state.take_checkpoint(group)
-            for group in list_project_groups(request.service)
-        },
-        record=projects.read_raw_record(request.service),
-        emptied_services=[
-            mark.service for mark in iter_marks(ROOT.path, request.service) if mark.is_emptied
-        ],
-    )
-    if not UNIT_PATH.exists() or UNIT_PATH.read_text() != UNIT_TEXT:
-        write_atomic(UNIT_PATH, UNIT_TEXT.encode())
-    # Enable the unit before writing the journal, so that no journal is left unsettled by a reboot.
-    run_system_command("systemctl", "enable", UNIT_PATH.name)
-    write_journal(request.service, journal)
-    run_system_command("systemctl", "restart", UNIT_PATH.name)
-    ignore_members(journal, journal.lost_members)
-
-
 def ignore_members(journal: Journal, members: Sequence[str]) -> None:
     """Let settings take effect without a rollout that would wait for these lost members."""
     if journal.lost_members:
         send(IgnoreLostMembers(groups=list(journal.groups), members=list(members)))
-
-
-def exchange_data(request: operations.ExchangeData) -> list[str]:
-    """Swap in the staged data and return the directories that hold the replaced data.
-
-    The project's services must not be running.
-    """
-    journal = read_journal(request.service)
-    area = staging.open_area(request.service)
-    archive_name = f"before-restore-{clock.format_timestamp(clock.wall())}"
-    assert journal is not None
-    exchanges = [
-        Exchange(
-            data=directory.path,
-            staged=area.get_staged_path(directory),
-            former=directory.make_replaced_data_dir() / archive_name / directory.name,
-        )
-        for directory in area.directories
-        if area.get_staged_path(directory).exists()
-    ]
-    # Record the swaps before applying them, so that a rollback can undo a partial swap.
-    paths = [exchange.to_stored() for exchange in exchanges]
-    journal = write_journal(request.service, replace(journal, exchanges=paths))
-    for exchange in exchanges:
-        exchange.apply()
-    for directory in area.directories:  # The backup may be from before the service's first file.
-        DataMark(ROOT.path, request.service, directory.name).remove()
-    write_journal(request.service, replace(journal, is_exchanged=True))
-    archives = {exchange.former.parent for exchange in exchanges if any(exchange.former.iterdir())}
-    return sorted(str(work_directory.unpin(archive)) for archive in archives)
-
-
-def settle_cutover(request: operations.SettleCutover, channel: Channel) -> Outcome:
-    """Complete or roll back the cutover on this host, and return the outcome.
-
-    The request to the coordinator carries no outcome, because the coordinator decides it.
-    """
-    if (journal := read_journal(request.service)) is None:
-        return request.outcome or Outcome.ROLLED_BACK
-    if not journal.is_coordinator:
-        # Wait for the announcement, because any rolled-back settings arrive with it.
-        await_outcome(journal, timeout_s=GOSSIP_TIMEOUT_S)
-    outcome = request.outcome or decide_outcome(request.service, journal, wait_s=0)
-    return settle(request.service, journal, outcome, channel.say)
-
-
-def withdraw_outcome(request: operations.WithdrawOutcome) -> None:
-    """Remove an announcement that all hosts have acted on."""
-    with suppress(NotFoundError):
-        send(RemoveFile(group=OUTCOMES_GROUP, name=request.name))
 
 
 def settle_when_unlocked() -> None:
@@ -452,4 +340,4 @@ def resume_services(services: Sequence[FormerService], report: Callable[[str], N
             report(f"warning: {error}")
 
 
-OPERATIONS = (begin_cutover, exchange_data, settle_cutover, withdraw_outcome)
+OPERATIONS = ()

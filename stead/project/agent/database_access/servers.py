@@ -6,10 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from hart.config.secret_reference import reference_in
-from hart.ident import Ident
-from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
-from hart.runtime.database_data import opens_data, read_collation, read_release_variant
 from hart.runtime.server_login import read_server_login
 from stead.agent.channel import Channel
 from stead.hosts.database.operations import (
@@ -20,48 +17,13 @@ from stead.hosts.database.operations import (
 )
 from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent import group_state
-from stead.project.agent_protocol.database_operations import (
-    CheckDumpable,
-    DescribePostgresql,
-    FindReleaseForData,
-    PostgresqlRelease,
-)
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import NotFoundError
 from supervisor.backups import databases
 from supervisor.backups.backup_manifest import GroupSettings
 from supervisor.backups.database_backups import mariadb, postgresql, redis
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.programs import ProgramRunner
 from supervisor.client.local_root import ROOT
-from supervisor.service.data.database_releases import find_release_for_data
-
-
-def describe_postgresql(request: DescribePostgresql) -> PostgresqlRelease:
-    package = InstalledTree(ROOT).get(Ident.parse(request.ident))
-    variant = read_release_variant(ROOT, package.ident)
-    return PostgresqlRelease(
-        ident=str(package.ident),
-        version=variant.version,
-        extensions=tuple(sorted(variant.extensions)),
-        collation=read_collation(package.path),
-    )
-
-
-def find_release(request: FindReleaseForData) -> str:
-    package = find_release_for_data(InstalledTree(ROOT), Ident.parse(request.ident), request.name)
-    data_dir = ROOT.service(request.name) / "data"
-    return str(package.ident) if package and opens_data(ROOT, package.ident, data_dir) else ""
-
-
-def check_dumpable(request: CheckDumpable) -> None:
-    server = postgresql.connect(create_runner(request.service, "postgresql"))
-    query = "SELECT min(datname) FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'"
-    if name := server.run(*postgresql.PSQL, f"--command={query}").strip():
-        raise ConflictError(
-            f"the database {name}",
-            "does not accept connections, so its data cannot be moved",
-            next="drop it, or set ALLOW_CONNECTIONS with ALTER DATABASE",
-        )
 
 
 def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
@@ -168,4 +130,7 @@ def dump_database(request: DumpDatabase, channel: Channel) -> None:
             channel.write(chunk)
 
 
-OPERATIONS = (check_dumpable, describe_postgresql, find_release, get_login, dump_database)
+OPERATIONS = (
+    get_login,
+    dump_database,
+)
