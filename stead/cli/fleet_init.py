@@ -1,8 +1,7 @@
 """The `stead fleet init` command, which writes the fleet file for a running project.
 
-A *project* is a single application that `stead up` runs. The command *surveys* the services on
-its hosts, exports them as a fleet file, and then rewrites that file as a user would have written
-it. A *declaration* is a fleet in the form that the ring stores.
+A *project* is a single application that `stead up` runs. The first `stead apply` of the file makes
+it the owner of the project's services (see stead/plan/owner_change.py).
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ def init(environment: str, *, as_json: bool) -> None:
     Example:  stead fleet init
     """
     checkout = find_project(environment)
-    path, project = checkout.path / FLEET_FILE, checkout.project
+    path = checkout.path / FLEET_FILE
     if path.exists():
         raise ConflictError(str(path), "already exists", next="move it away, or edit it")
     with open_project(checkout) as opened:

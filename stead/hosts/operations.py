@@ -1,7 +1,7 @@
-"""The requests to a host's agent that projects and fleets share.
+"""The requests to a host's agent.
 
-The handlers in `stead/agent/` and `stead/project/agent/` implement and document them. These
-fields have the same meaning in all requests:
+The handlers in `stead/agent/` implement and document them. These fields have the same meaning in
+all requests:
 
 - `ident` is a package identifier, and `origin` is the namespace of a package.
 - `home` is the user's build directory, and `source` is the directory of the source code.

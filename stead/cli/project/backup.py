@@ -17,7 +17,7 @@ from stead.files.project_file import Project
 from stead.hosts import restore_time, running_jobs
 from stead.hosts.local_backup_keys import supplying_keys
 from stead.hosts.options import yes_option
-from stead.project.restoring import moments
+from stead.plan.restore_plan import LAST_FAILED
 from stead.project_location import PROJECT_FILE
 from steadlib.cli import declare
 from steadlib.cli.console import say
@@ -200,9 +200,8 @@ def restore(
     """
     checkout = project_directory.find_project(environment, {"hosts": hosts} if hosts else {})
     moment = parse_target(at, before_release)
-    source = (
-        checkout.project if from_env is None else find_other_environment(checkout.project, from_env)
-    )
+    if from_env is not None:
+        require_other_environment(checkout.project, from_env)
     keys: tuple[str, ...] = ()
     if key:
         key_text = decode_text(read_argument_bytes(key, limit=KEY_TEXT_MAX), subject=key)
@@ -230,11 +229,11 @@ def parse_target(at: str | None, before_release: str | None) -> float | None:
         return None if at is None else restore_time.parse_at(at, clock.wall())
     if at is not None:
         raise UsageError("--at", "cannot be combined with --before-release", next="omit one")
-    if not re.fullmatch(rf"[0-9]{{1,9}}|{moments.LAST_FAILED}", before_release):
+    if not re.fullmatch(rf"[0-9]{{1,9}}|{LAST_FAILED}", before_release):
         raise UsageError(
             f"--before-release {before_release[:60]}",
             "names no deployment",
-            next=f"pass a number from `stead releases`, or {moments.LAST_FAILED}",
+            next=f"pass a number from `stead releases`, or {LAST_FAILED}",
         )
     return None
 

@@ -8,12 +8,12 @@ import click
 
 from hart.ident import Ident
 from stead.cli.project.options import env_option, hosts_option
+from stead.cli.project.result import Result
 from stead.files import project_directory
 from stead.hosts import running_jobs
 from stead.hosts.build_source import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
-from stead.project.up import Result
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines
 from steadlib.cli.invocation import describe_running_time

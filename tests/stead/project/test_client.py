@@ -16,7 +16,7 @@ from stead.cli import project
 from stead.hosts.connection import Agent
 from stead.hosts.operations import BuildPackage, InitPlan, ReadFile, WriteFile
 from stead.hosts.protocol import Operation
-from stead.project.agent.main import iter_operations, load_handlers
+from stead.agent.main import iter_operations, load_handlers
 from steadlib.errors import FormatError, NotFoundError, StorageError
 
 SUPERVISING = ("supervisor.holder", "supervisor.api.host", "stead.project.agent")
@@ -57,7 +57,7 @@ def test_client_imports_no_linux_only_modules() -> None:
     modules = {
         module.name for module in pkgutil.iter_modules(project.__path__, "stead.cli.project.")
     }
-    modules -= {"stead.cli.project.agent"}
+    modules -= {"stead.cli.agent"}
     commands = {name for name in modules if "declare" in vars(importlib.import_module(name))}
     assert {"stead.cli.project.up", "stead.cli.project.status"} <= commands
     assert import_without_linux(*commands, "stead.cli.project.reboot") == ""

@@ -1,7 +1,7 @@
 import pytest
 
 from stead.hosts.database.operations import BoundDatabase
-from stead.project.agent.database_access.servers import find_bound_password
+from stead.agent.database_servers import find_bound_password
 from steadlib.errors import NotFoundError
 from supervisor.backups.backup_manifest import GroupSettings
 

@@ -13,8 +13,8 @@ from types import SimpleNamespace
 import pytest
 
 from hart.root import Root
-from stead.project.agent import uninstall
-from stead.project.agent.uninstall import find_installation, remove_stead
+from stead.agent import uninstall
+from stead.agent.uninstall import find_installation, remove_stead
 from steadlib.errors import ConflictError, NotFoundError, ServiceError
 from supervisor.systemd.host_setup import NO_LOGIN, USER_COMMENT, SystemPaths
 from tests.support.supervisor.fake_system import make_system, read_commands
