@@ -63,7 +63,7 @@ PROJECT_COMMAND: Final = (
     r"(?>up|down|status|logs(?: --web-server)?|run|open|set|unset|releases|rollback|backup|restore"
     r"|notify|password|maintenance o(?:n|ff)|deployer (?:list|remove)|host (?:add|remove|reboot)"
     r"|events|incident list|metrics|why|doctor|ring members|config history|certificate list"
-    r"|rollout (?:status|history|skip|resume)"
+    r"|database tunnel|rollout (?:status|history|skip|resume)"
     r"|svc (?:status|logs|start|restart|run-once|stop-job|accept-data))(?![\w-])"
     r"(?: SERVICE(?:[.-]\w+)*)?+(?![^;,`\n]* --env )"
 )

@@ -9,6 +9,8 @@ from stead.files.fleet_file import FleetFile
 from stead.hosts.generated_volumes import add_volumes
 from stead.hosts.plan_files import read_plan_outline
 from steadlib.errors import SteadError
+from supervisor.fleet.core.group_comparison import Standing
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import FindUnsavedData
 
 
@@ -18,7 +20,10 @@ def add_missing_volumes(ring: Ring, fleet: FleetFile) -> bool:
     with suppress(SteadError):  # The caller reports the failure that has led here.
         for name in (name for name in fleet.plans if _is_image(fleet, name)):
             group = fleet.services[name].spec.service_group
-            members = ring.fetch_state().get_group(group).members
+            state = ring.fetch_state()
+            members = state.get_group(group).members
+            if fleet.owner != FLEET_FILE and state.get_group(group).standing is Standing.UNDONE:
+                continue  # The update was refused, and the user decides about the earlier data.
             if len(members) != 1:  # Several hosts cannot share a volume.
                 continue
             if unsaved := ring.send_to(members[0], FindUnsavedData(service=name)):

@@ -7,10 +7,11 @@ from typing import Final
 
 from steadlib.errors import FormatError
 from steadlib.fields import Fields
+from supervisor.model import reverse_proxy
 from supervisor.model.groups.web_table import parse_domain
 
 TRUSTED_PROXIES_KEY: Final = "trusted-proxies"  # The proxy's configuration has the same key.
-DEFAULT_AUTHORITY: Final = "letsencrypt"
+DEFAULT_AUTHORITY: Final = reverse_proxy.DEFAULT_AUTHORITY
 NO_AUTHORITY: Final = "none"
 AUTHORITIES: Final = (DEFAULT_AUTHORITY, "letsencrypt-staging", "internal", NO_AUTHORITY)
 

@@ -4,8 +4,10 @@
   had that key, a CA that the ring already has stays. The same goes for `certificates-trust`.
 - The first CA is set at once. A later one is only *staged*: it issues the certificates that are in
   use, and the declaration names it. The hosts switch to it once the change is complete.
+- All owners share the CA. A project changes it only if its own setting has changed, so that two
+  projects never switch it back and forth, and never to one that browsers would reject for others.
 - A certificate that is restricted to certain hosts, as that of a former project is, is also given
-  to the other hosts of the proxy.
+  to the other hosts of the fleet file's proxy. project_tls_keys.py plans a project's certificates.
 - Secrets of the proxy that only lost hosts could read are discarded, and are then created again.
 
 These steps precede the revision. The hosts can therefore order certificates as soon as the domains
@@ -35,6 +37,7 @@ from stead.plan.plan_steps import (
     StageCertificateAuthority,
 )
 from stead.plan.secrets.inputs import Inputs, list_access
+from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.certificates.core.documents import (
     ACCOUNT_SECRET,
@@ -53,6 +56,7 @@ from supervisor.certificates.messages import (
 )
 from supervisor.fleet.core.declaration import StagedAuthority
 from supervisor.fleet.core.document import FORMAT
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import build_format_error
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.groups.config import hash_text
@@ -69,11 +73,12 @@ def plan_certificates(inputs: Inputs, listing: CertificateList) -> Iterator[Cert
     if not needs_certificates(inputs.fleet):
         yield from _plan_sharings(inputs)
         return
-    if lost_keys := _list_lost_keys(inputs):
+    if lost_keys := list_lost_keys(inputs):
         names = summarize_names(lost_keys)
-        reason = f"no remaining host can read {names}; new ones will be issued"
+        reason = f"no remaining host can read {names}; new certificates will be issued"
+        is_removal = inputs.fleet.owner == FLEET_FILE or _has_other_readers(inputs, lost_keys)
         yield DiscardCertificates(
-            lines=(PlanLine("discard", "certificates", reason, is_removal=True),),
+            lines=(PlanLine("discard", "certificates", reason, is_removal=is_removal),),
             lost_keys=lost_keys,
             stored_keys=tuple(inputs.state.get_group(PROXY_GROUP).secrets),
         )
@@ -101,10 +106,13 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
     name = fleet.certificates or DEFAULT_AUTHORITY
     # A pending switch has changed `old.certificates`, but not the CA.
     is_present_declared = pending.replaces_declared if pending else bool(old.certificates)
-    # No file has named the present CA, so it stays. `directory` is its ACME URL.
-    if not (fleet.certificates or is_present_declared):
-        name = present.directory
     trust_hash = hash_text(fleet.trusted_cas) if fleet.trusted_cas else ""
+    if fleet.owner != FLEET_FILE and pending is None:
+        if _keeps_shared_authority(inputs, listing, trust_hash):
+            return None
+    elif not (fleet.certificates or is_present_declared):
+        # No file has named the present CA, so it stays. `directory` is its ACME URL.
+        name = present.directory
     if pending is not None and (name, trust_hash) == (pending.name, old.trust_hash):
         if name_staged_secret(pending.version) in secrets:
             return pending  # CAs limit how often they issue the same certificate.
@@ -120,9 +128,25 @@ def choose_staged_authority(inputs: Inputs, listing: CertificateList) -> StagedA
     )
 
 
+def _keeps_shared_authority(inputs: Inputs, listing: CertificateList, trust_hash: str) -> bool:
+    """Return whether a project's setting is unchanged, or the project is new to a CA in use."""
+    fleet, old = inputs.fleet, inputs.state.fleet.declaration
+    if _list_former_domains(inputs):
+        return (fleet.certificates, trust_hash) == (old.certificates, old.trust_hash)
+    return bool(find_affected_names(listing.rows, fleet.domains, ()).of_other_services)
+
+
+def _has_other_readers(inputs: Inputs, keys: Iterable[str]) -> bool:
+    """Return whether a member that the project has not given up can read one of the secrets."""
+    state, secrets = inputs.state, inputs.state.get_group(PROXY_GROUP).secrets
+    own_hosts = state.fleet.declaration.list_member_ids().union(inputs.declaration.former_hosts)
+    others = state.members.keys() - own_hosts
+    return any(not others.isdisjoint(secrets[key].readers) for key in keys)
+
+
 def _find_account(inputs: Inputs, listing: CertificateList) -> SecretFacts | None:
     """Return the ring's account at its CA, unless it or the DNS provider's settings are lost."""
-    if not listing.authority or {ACCOUNT_SECRET, DNS_SECRET}.intersection(_list_lost_keys(inputs)):
+    if not listing.authority or {ACCOUNT_SECRET, DNS_SECRET}.intersection(list_lost_keys(inputs)):
         return None
     return inputs.state.get_group(PROXY_GROUP).secrets.get(ACCOUNT_SECRET)
 
@@ -153,6 +177,16 @@ def _plan_staging(
     reason = describe_authority(staged.name)
     if renewed:
         reason += f"; it first issues those of {summarize_names(renewed)}"
+    if others := summarize_names(affected.of_other_services):
+        if fleet.owner != FLEET_FILE and staged.name in UNTRUSTED_AUTHORITIES:
+            command = f"sudo stead certificate authority {PROXY_GROUP} {staged.name} --agree-tos"
+            raise ConflictError(
+                f'certificates = "{staged.name}"',
+                f"would also apply to {others} on the same hosts, and browsers do not trust such "
+                "certificates",
+                next=f"use separate hosts; or, to change the CA for all, run on a host: {command}",
+            )
+        reason += f", including for other services on these hosts: {others}"
     # The operator must confirm a CA that browsers do not trust, or one that affects the domains of
     # services outside the file.
     is_risky = staged.name in UNTRUSTED_AUTHORITIES or bool(affected.of_other_services)
@@ -195,6 +229,8 @@ def _is_in_force(listing: CertificateList, authority: str, inputs: Inputs) -> bo
 def _plan_sharings(inputs: Inputs) -> Iterator[ShareCertificate]:
     """Yield the proxy's hosts that must be added to each restricted certificate."""
     fleet, state = inputs.fleet, inputs.state
+    if fleet.owner != FLEET_FILE:
+        return
     secrets = state.get_group(PROXY_GROUP).secrets
     for name in sorted(iter_restricted_names(secrets)):
         secret = secrets.get(secret_name(name))
@@ -215,9 +251,11 @@ def _plan_sharings(inputs: Inputs) -> Iterator[ShareCertificate]:
             )
 
 
-def _list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
+def list_lost_keys(inputs: Inputs) -> tuple[str, ...]:
     """Return the proxy's secrets none of whose readers is reachable or still in the file."""
     state, fleet = inputs.state, inputs.fleet
+    if not needs_certificates(fleet):
+        return ()
     has_other_instances = any(item.list_aws_roles() for item in state.fleet.other_declarations)
     if has_other_instances or any(role in fleet.aws_roles for role in fleet.proxy_roles):
         return ()  # A new instance may restore them from a snapshot, or with its role's key.

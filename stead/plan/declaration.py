@@ -61,6 +61,7 @@ def build_declaration(
             for name, service in sorted(fleet.services.items())
         },
         hosts=layout.hosts,
+        stated_addresses=fleet.addresses if fleet.owner != owners.FLEET_FILE else {},
         roles=dict(sorted(fleet.roles.items())),
         depot_url=layout.depot_url,
         depot_authority=layout.depot_authority,

@@ -73,7 +73,7 @@ class DiscardCertificates(Struct, frozen=True, kw_only=True):
 
 
 class ShareCertificate(Struct, frozen=True, kw_only=True):
-    """Have a reader of a restricted certificate pass it on to further hosts."""
+    """Have a reader of a certificate change the hosts to which it is restricted."""
 
     lines: tuple[PlanLine]
     request: ChangeCertificateHosts

@@ -24,7 +24,7 @@ from stead.files.fleet_file import UNBUILT_VERSION
 from stead.hosts.ring_settings import list_operator_changes
 from stead.plan import leaving_hosts, network_plan, plan_steps
 from stead.plan.adoptable_services import list_running
-from stead.plan.certificates import plan_certificates
+from stead.plan.certificates import list_lost_keys, plan_certificates
 from stead.plan.data_and_backups import plan_data, plan_data_risks
 from stead.plan.electors import ElectorPlan, plan_electors
 from stead.plan.files_from_backup import plan_restorations
@@ -40,6 +40,7 @@ from stead.plan.port_conflicts import find_successors
 from stead.plan.postgresql_versions import plan_upgrades
 from stead.plan.project_handover import plan_handovers
 from stead.plan.project_sites import plan_proxy_settings
+from stead.plan.project_tls_keys import plan_tls_keys
 from stead.plan.renamed_sites import plan_rule_copies
 from stead.plan.revision_causes import plan_other_causes
 from stead.plan.ring_state import RingState
@@ -106,8 +107,10 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
     secrets = plan_secrets(inputs.secrets)
     preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
+    tls_keys = plan_tls_keys(inputs.secrets, discarded=list_lost_keys(inputs.secrets))
     first_rules, last_rules = plan_proxy_settings(fleet, state)
-    preparations += first_rules
+    preparations += [*tls_keys.first_steps, *first_rules]
+    site_steps = (*last_rules, *tls_keys.last_steps)
     configs = {name: verdict.config for name, verdict in verdicts.items()}
     refuse_leaving_leaders(new, state, configs)
     refuse_stranded_data(new, state)
@@ -120,7 +123,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     risks: list[PlanLine] = []
     waits = list(_plan_reader_waits(secrets))
     if any(
-        step.lines for step in (*preparations, *grants, publication, *waits, *removals, *last_rules)
+        step.lines for step in (*preparations, *grants, publication, *waits, *removals, *site_steps)
     ):
         risks += [*inputs.risks, *secrets.risks, *overlaps.risks]
         risks += plan_data_risks(fleet, new, state)
@@ -137,7 +140,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         inputs,
         groups,
         first_steps=(*preparations, *first_logins, *grants, publication, *waits),
-        last_steps=(*last_rules, *handovers, *removals, *last_logins),
+        last_steps=(*site_steps, *handovers, *removals, *last_logins),
     )
     unchecked = _warn_about_unchecked_groups(inputs)
     findings = sorted([*list_host_findings(new, state), *groups.findings])
@@ -153,6 +156,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
         notes=(
             *suggest_members(new, state),
             *secrets.notes,
+            *tls_keys.notes,
             *electors.notes,
             *unchecked,
             *groups.notes,

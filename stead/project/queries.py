@@ -11,10 +11,10 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.hosts.backup_schedule import BACKUPS_DISABLED
 from stead.hosts.fleet_operations import ListDataFiles
 from stead.hosts.operations import GetBuild, ReadFile
+from stead.plan.tls_key_rules import list_certificate_names
 from stead.project.agent_protocol import operations
 from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from stead.project.hosts import Host, Hosts, Query
-from stead.project.tls_key_rules import list_certificate_names
 from supervisor.certificates.messages import ChangeCertificateHosts, ListCertificates
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
 from supervisor.features.private_network.rules import STATUS_FILE

@@ -26,8 +26,9 @@ from supervisor.api.host import Host
 from supervisor.base.text import shorten_line
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.document import Document
+from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.core.service_statuses import REASON_MAX
-from supervisor.health import isolation_checks, port_checks, process_checks
+from supervisor.health import isolation_checks, network_risks, port_checks, process_checks
 from supervisor.health.bind_checks import BindChecks
 from supervisor.health.core.evidence import CheckReport
 from supervisor.health.core.requirements import (
@@ -72,7 +73,7 @@ class HostChecks:
         self._listeners = await asyncio.to_thread(port_checks.read_listeners)
         requirements = self._list_requirements()
         results = await asyncio.gather(*map(self._check, requirements))
-        findings, passed = [*self._list_kills()], []
+        findings, passed = [*self._list_kills(), *self._list_network_risks()], []
         for requirement, result in zip(requirements, results, strict=True):
             service = requirement.group.partition(".")[0]
             findings += [
@@ -145,6 +146,20 @@ class HostChecks:
         names = self._declaration.list_services(self._roles)
         loaded = (self._host.services[name] for name in names if name in self._host.services)
         return [service for service in loaded if service.spec.should_run]
+
+    def _list_network_risks(self) -> Iterator[Finding]:
+        host, declaration = self._host, self._declaration
+        if declaration.owner == FLEET_FILE or not self._roles:
+            return
+        labels = {item.member_id: key.rpartition("@")[2] for key, item in declaration.hosts.items()}
+        detours = host.tunnel.list_detours() if declaration.protection.private_network else []
+        yield from network_risks.describe_detours(detours, labels, host.census.network.port)
+        for service in self._list_services():
+            yield from network_risks.describe_rejections(
+                service.spec,
+                host.firewall.list_rejections(service.name),
+                is_application=service.name == name_application(declaration.owner),
+            )
 
     def _list_kills(self) -> Iterator[Finding]:
         """Yield the stops since the last apply that had to kill a process."""

@@ -35,6 +35,7 @@ from supervisor.certificates.validity import (
 )
 from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.declaration import Declaration, DeclaredSite
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.secrets.certificate_authority import is_switch_pending
 from supervisor.health.process_checks import is_up, report
 from supervisor.health.success_cache import Successes
@@ -138,13 +139,17 @@ class SiteChecks:
         declared, group = self._declaration.certificates, str(self._proxy.spec.service_group)
         authority = read_authority(self._host.records.get(authority_key(group)))
         directory = authority.directory if authority is not None else "none"
+        # A project accepts the CA that another owner or an operator has chosen for the hosts.
+        is_project = self._declaration.owner != FLEET_FILE
+        mismatch, advice = (Kind.NOTICE, "") if is_project else (Kind.FAILED, APPLY_AGAIN)
+        declared = declared or (reverse_proxy.DEFAULT_AUTHORITY if is_project else "")
         if declared and directory != AUTHORITIES.get(declared, declared):
             text = f"the certificate authority is {directory} instead of {declared}"
-            return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+            return [Finding(mismatch, text, "", advice)]
         trust_hash = hash_text(authority.trust_anchor if authority is not None else "")
         if directory != INTERNAL_CA and self._declaration.trust_hash not in ("", trust_hash):
             text = "the hosts do not verify the certificate authority with certificates-trust"
-            return [Finding(Kind.FAILED, text, "", APPLY_AGAIN)]
+            return [Finding(mismatch, text, "", advice)]
         is_from_other_authority = certificate.authority not in (None, directory)
         if authority is not None and is_from_other_authority and certificate.stage != Stage.DONE:
             kind = Kind.BLOCKED if has_failed_order(certificate) else Kind.PENDING

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 WEB_SERVER: Final = "web-server"
 PROXY_GROUP: Final = f"{WEB_SERVER}.default"
+DEFAULT_AUTHORITY: Final = "letsencrypt"  # It issues the certificates unless a file names another.
 PROXY_PACKAGE: Final = f"stead/{WEB_SERVER}"
 PROXY_PACKAGES: Final = (WEB_SERVER, "nginx", "haproxy")  # The names of all known proxies.
 MAINTENANCE_KEY: Final = "maintenance"  # This rule of a site replaces its pages.

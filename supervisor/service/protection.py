@@ -90,6 +90,14 @@ class TunnelProblem(Struct, frozen=True):
 NO_PROBLEM: Final = TunnelProblem()
 
 
+class Detour(Struct, frozen=True):
+    """A link that works at `endpoint`, because the peer's `preferred` address has failed."""
+
+    member_id: str
+    preferred: str
+    endpoint: str
+
+
 class BaseTunnel:
     """A tunnel that carries no traffic, so that all members are reached at their ring address."""
 
@@ -100,6 +108,9 @@ class BaseTunnel:
     def read_network(self) -> PrivateNetwork:
         """Return the tunnel addresses. The same object is returned until they change."""
         return NO_NETWORK
+
+    def list_detours(self) -> list[Detour]:
+        return []
 
     def list_notices(self) -> list[IsolationNotice]:
         """Report a private network that is configured, but that this host ignores."""

@@ -64,7 +64,6 @@ class BuildJob(Struct, frozen=True):
         a build with a fault. A remote machine gets the `ignored_sources` too.
         """
         fleet, directory = self.fleet, self._provide_directory()
-        is_project = fleet.owner != FLEET_FILE
         source = BuildSource(
             origin=fleet.origin,
             name=f"{fleet.origin}.{self.service}",
@@ -85,18 +84,22 @@ class BuildJob(Struct, frozen=True):
             service_group=str(fleet.services[self.service].spec.service_group),
             ignored_sources=tuple(name for name in ignored_sources if not name.startswith("../")),
             held_packages=self.held_packages,
-            check_plan=partial(
-                require_answers,
-                directory,
-                fleet.environment,
-                accepted,
-                command=self._format("up") if is_project else "stead apply fleet.toml",
-                set_command=self._format("set") if is_project else CONFIG_ADVICE,
-                provided_keys=self._list_provided_keys(),
-            ),
+            check_plan=partial(self.check_plan, directory, accepted),
         )
         return Builder(
             self.machines.open_builder(self.target, list(self.hosts)), source, self.choice
+        )
+
+    def check_plan(self, directory: Path, accepted: Sequence[str]) -> None:
+        """Raise ConflictError if a generated plan has an omission that is not `accepted`."""
+        is_project = self.fleet.owner != FLEET_FILE
+        require_answers(
+            directory,
+            self.fleet.environment,
+            accepted,
+            command=self._format("up") if is_project else "stead apply fleet.toml",
+            set_command=self._format("set") if is_project else CONFIG_ADVICE,
+            provided_keys=self._list_provided_keys(),
         )
 
     def _format(self, command: str) -> str:

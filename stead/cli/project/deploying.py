@@ -25,6 +25,7 @@ from stead.apply.target import Target
 from stead.cli.project import unfinished_restore
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
+from stead.cli.project.first_plan import review_first_plan
 from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
@@ -95,6 +96,8 @@ def deploy(
         connections.command_title = f"`stead {command}` of {project.service}"
         change = HostChange(checkout, connections, hosts, yes=options.yes, force=force)
         change.prepare(options)
+        if command == Command.UP:
+            options = replace(options, builds=review_first_plan(checkout, connections, builds))
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.

@@ -72,10 +72,10 @@ RISKS: Final = (
     ProblemKind.NOTICE,
     ProblemKind.HOST_RETIRED,
     ProblemKind.DRIFT,
-    ProblemKind.JOB_FAILED,
     ProblemKind.UNVERIFIED,
     ProblemKind.CHANGING,
 )
+USAGE_SUBJECT: Final = "database usage"
 BACKUP_TO_EXAMPLE: Final = 'backup-to = "s3://BUCKET/PREFIX"'
 
 
@@ -98,7 +98,7 @@ def list_checks(
         if not is_rollback(problem)
     ]
     checks = [_classify_copy(check, status.data) for check in _merge_closed_ports(checks)]
-    checks = _merge_tunnel_ends(checks)
+    checks = _omit_idle_servers(_merge_tunnel_ends(checks))
     checks += risks
     lost = {check.host for check in checks if check.kind in (CheckKind.HOST, CheckKind.DATA_HOST)}
     checks += [
@@ -142,6 +142,13 @@ def _merge_tunnel_ends(checks: Sequence[Check]) -> list[Check]:
     return [merged, *(check for check in checks if check not in ends)]
 
 
+def _omit_idle_servers(checks: Sequence[Check]) -> list[Check]:
+    """Omit the doubts about idle servers if the application is known to use SQLite instead."""
+    usage = [check for check in checks if check.subject == USAGE_SUBJECT]
+    doubts = [check for check in usage if check.result is Level.UNVERIFIED]
+    return [check for check in checks if check not in doubts or doubts == usage]
+
+
 def is_rollback(problem: Problem) -> bool:
     return problem.kind == ProblemKind.ROLLED_BACK and not problem.symptoms
 
@@ -163,6 +170,8 @@ def _translate_problem(problem: Problem, project: Project, hosts: ProjectHosts) 
             for text in map(adapt, problem.symptoms)
         ),
     )
+    if _is_about_usage(problem, project):
+        check = replace(check, kind=CheckKind.OTHER, subject=USAGE_SUBJECT)
     if problem.need == Need.FIREWALL and hosts.ports:
         ports = ", ".join(map(str, hosts.ports))
         check = replace(check, saw=f"{check.saw}; {project.service} listens on port {ports}")
@@ -184,10 +193,17 @@ def _choose_result(problem: Problem, project: Project) -> Level:
         return Level.UNVERIFIED
     if problem.level != Level.AT_RISK or problem.kind not in RISKS:
         return Level.FAILED
-    if problem.kind == ProblemKind.NOTICE and problem.topic.startswith(f"{project.service}-"):
+    if _is_about_usage(problem, project):
         # An idle server may get its clients later, unless a SQLite file takes its place.
         return Level.AT_RISK if USES_SQLITE in problem.text else Level.UNVERIFIED
     return Level.PASSED if _is_site_notice(problem, project) else Level.AT_RISK
+
+
+def _is_about_usage(problem: Problem, project: Project) -> bool:
+    """Return whether a problem says that the application does not use a server that works."""
+    is_about_server = problem.topic.startswith(f"{project.service}-")
+    is_idle = problem.kind == ProblemKind.NOTICE and problem.topic not in project.domains
+    return is_about_server and (is_idle or USES_SQLITE in problem.text)
 
 
 def _is_site_notice(problem: Problem, project: Project) -> bool:

@@ -15,6 +15,7 @@ from stead.hosts.replies import IncludedPackage, PackageUpdate
 from stead.hosts.ring_settings import list_operator_changes
 from stead.hosts.update_check import list_update_warnings
 from stead.project_location import PROJECT_FILE
+from stead.targets.ssh.setup_skipping import find_address_changes
 from steadlib.errors import ConflictError, SteadError
 from supervisor.base.finding import FindingLevel, HostFinding
 from supervisor.features.doctor.capabilities.messages import GetCapabilities
@@ -29,12 +30,18 @@ lazy from stead.apply.packages.build_machines import BuildMachines
 lazy from stead.apply.packages.building import BuildJob
 lazy from stead.targets.ssh.packages import SshHosts
 
+ADDRESS_FALLBACK_TOPIC: Final = "ring address"
 # The verdict has these already.
 JUDGED_TOPICS: Final = ("isolation", "data")
 
 
 def list_risks(opened: OpenProject, reachable: Mapping[str, HostConnection]) -> list[Check]:
-    return [*_check_isolation(opened), *_check_lock(opened), *_check_hosts(opened, reachable)]
+    return [
+        *_check_isolation(opened),
+        *_check_network(opened),
+        *_check_lock(opened),
+        *_check_hosts(opened, reachable),
+    ]
 
 
 def _check_isolation(opened: OpenProject) -> Iterator[Check]:
@@ -48,6 +55,27 @@ def _check_isolation(opened: OpenProject) -> Iterator[Check]:
             "read its data",
             advice=f"set isolate = true in {PROJECT_FILE}, and run",
             command=project.format_command("up"),
+        )
+
+
+def _check_network(opened: OpenProject) -> Iterator[Check]:
+    """Report that the traffic between the hosts does not take the path that the file states."""
+    project, state = opened.checkout.project, opened.state.fleet
+    up_command = project.format_command("up")
+    lacks_tunnel = len(project.hosts) > 1 and not state.declaration.protection.private_network
+    if project.private_network and lacks_tunnel:
+        saw = f"the private network that {PROJECT_FILE} asks for is not in force"
+        yield Check(kind=CheckKind.OTHER, subject="private network", saw=saw, command=up_command)
+    for entry, address in find_address_changes(opened.fleet, state).items():
+        login = Login.parse(entry)
+        yield Check(
+            kind=CheckKind.OTHER,
+            result=Level.AT_RISK,
+            subject=ADDRESS_FALLBACK_TOPIC,
+            host=str(login),
+            saw=f"the ring does not use the address {address} of {login.label}",
+            advice=f"repair that network or correct [addresses] in {PROJECT_FILE}, and run",
+            command=up_command,
         )
 
 

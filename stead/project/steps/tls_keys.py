@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.ring import wait_for_replication
-from stead.project import tls_key_rules
+from stead.plan import tls_key_rules
 from stead.project.hosts import Host, Hosts
 from stead.project.steps import authority, settings
 from steadlib.cli.console import warn

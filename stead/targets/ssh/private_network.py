@@ -113,7 +113,10 @@ class SshNetwork:
         config, writer = self._read_config(), self._build_writer(self._entries)
         tunnels.check_range(config, self._connections.open_contact().label)
         members = writer.receivers
-        with tunnels.connect(writer, config, self._name, members, self._load_tunnel) as test:
+        stated = [host.member_id for host in members if host.label in self._setup.fleet.addresses]
+        with tunnels.connect(
+            writer, config, self._name, members, self._load_tunnel, stated
+        ) as test:
             if (error := test.error) is None:
                 return
             error.next = (

@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from stead.files.fleet_file import FleetFile
 from stead.hosts import install, operations, ring, running_jobs
 from stead.hosts.bundles import upload
@@ -161,10 +163,7 @@ class Setup:
         connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))
         self.choose_contact(connections.usable)
         members = list(map(connections.open_member, self._require_usable()))
-        settings = AddressSettings(
-            file=self.fleet.source, assume_yes=self._assume_yes, stated=self.fleet.addresses
-        )
-        with assign_addresses(members, settings):
+        with assign_addresses(members, self._read_address_settings()):
             connections.try_each(lambda entry: self._join(entry, members))
         if self.depot_host in connections.usable:
             self._refuse_older_hosts()
@@ -189,6 +188,17 @@ class Setup:
             self._refuse_second_ring(self.fleet.ssh_hosts)
         ranked = [entry for entry in entries if entry in ranks]
         self.connections.contact = max(ranked, key=ranks.__getitem__, default="")
+
+    def _read_address_settings(self) -> AddressSettings:
+        fleet, connections = self.fleet, self.connections
+        settings = AddressSettings(
+            file=fleet.source, assume_yes=self._assume_yes, stated=fleet.addresses
+        )
+        if fleet.owner == FLEET_FILE:
+            return settings
+        declaration = connections.open_contact().send(GetFleet(owner=fleet.owner)).declaration
+        keeps_tunnel = declaration.protection.private_network and fleet.private_network is not False
+        return replace(settings, deployed=declaration.stated_addresses, is_encrypted=keeps_tunnel)
 
     def _require_usable(self) -> list[str]:
         if not self.connections.usable:

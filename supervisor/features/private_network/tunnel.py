@@ -22,7 +22,7 @@ from supervisor.model.private_network import (
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.service.host import HostResources
 from supervisor.service.host_interfaces import HostPort
-from supervisor.service.protection import NETWORK_CONFIG_KEY, BaseTunnel, TunnelProblem
+from supervisor.service.protection import NETWORK_CONFIG_KEY, BaseTunnel, Detour, TunnelProblem
 
 GROUP: Final = ServiceGroup.parse(NETWORK_GROUP)
 
@@ -45,6 +45,13 @@ class Tunnel(BaseTunnel):
 
     def list_notices(self) -> list[IsolationNotice]:
         return []
+
+    def list_detours(self) -> list[Detour]:
+        return [
+            Detour(fault.member_id, fault.link.preferred, fault.link.endpoint)
+            for fault in self.link_faults
+            if fault.link is not None and not fault.is_broken
+        ]
 
     def set_problem(self, problem: TunnelProblem, faults: tuple[LinkFault, ...] = ()) -> None:
         if problem and not self.problem:

@@ -228,6 +228,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     selector: str = ""  # The value of `--env` with which commands reach this fleet, if any.
     services: dict[str, DeclaredService] = {}
     hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
+    # The ring addresses that a project's file states, by label. A host may have fallen back since.
+    stated_addresses: dict[str, str] = {}
     roles: dict[str, dict[str, object]] = {}  # The [role] tables.
     depot_url: str = ""
     depot_authority: str = ""  # The PEM certificate that hosts trust for that depot alone.

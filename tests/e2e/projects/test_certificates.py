@@ -36,7 +36,7 @@ def test_certificates_follow_changes_of_the_ca_and_the_hosts(ann: Laptop, lab: L
     ann.stead("up", "--env=staging", *staging_hosts, "--domain=staging.test", "--yes")
     check_staging_cannot_change_the_shared_ca(ann, lab, [first, second])
     check_private_keys_are_only_on_their_own_hosts(ann, lab, hosts)
-    check_failures_are_reported(lab, [first, third], messages)
+    check_failures_are_reported(lab, first, messages)
 
 
 def check_ca_is_switched_only_after_it_has_issued(ann: Laptop, lab: Lab, hosts: list[str]) -> None:
@@ -88,24 +88,16 @@ def check_private_keys_are_only_on_their_own_hosts(ann: Laptop, lab: Lab, hosts:
     assert list_hosts_with_key("staging.test") == [second, third]
 
 
-def check_failures_are_reported(lab: Lab, hosts: list[str], messages: list[dict]) -> None:
+def check_failures_are_reported(lab: Lab, host: str, messages: list[dict]) -> None:
     """A failed renewal is reported to the webhook, which collects `messages`."""
     with entered(lab.network):
         lab.authority.fail_lookups(DOMAIN)
     assert (
-        lab.run(hosts[0], f"stead certificate renew web-server {DOMAIN}").returncode
-        == Exit.UNAVAILABLE
+        lab.run(host, f"stead certificate renew web-server {DOMAIN}").returncode == Exit.UNAVAILABLE
     )
     until(
         "the failed renewal is notified",
         lambda: any(message.get("type") == "certificate problem" for message in messages),
-    )
-    # A stopped backup job is also an incident.
-    lab.run(hosts[0], "stead svc stop greeter-backup")
-    until(
-        "an incident is opened for the stopped job",
-        lambda: "greeter-backup is down" in lab.run(hosts[1], "stead incident list").stdout,
-        interval_s=3,
     )
 
 

@@ -14,7 +14,6 @@ from urllib.parse import urlencode
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, fetch_pages
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.status import await_first_problem, break_server, generate_load
@@ -70,8 +69,7 @@ def test_status_reports_cause_of_outage(ann, lab):
     assert "HTTP 400" in await_first_problem(ann)
     ann.stead("up", code=Exit.SERVICE_FAILED)
     current = ann.json("releases")[0]["number"]
-    code = Exit.SERVICE_FAILED if uses_fleet_engine() else 0
-    assert "HTTP 400" in ann.run("rollback", str(current), code=code).stderr
+    assert "HTTP 400" in ann.run("rollback", str(current), code=Exit.SERVICE_FAILED).stderr
     lab.run(first, "rm /opt/refuse")
     ann.stead("status")
 
@@ -87,7 +85,7 @@ def test_status_reports_cause_of_outage(ann, lab):
     lab.power_off(second)
     assert "is unreachable" in await_first_problem(ann)
 
-    code = Exit.UNAVAILABLE if uses_fleet_engine() else 0  # That host still has the old values.
+    code = Exit.UNAVAILABLE  # That host still has the old values.
     ann.stead("set", "MOOD=alone", code=code)
     ann.stead("set", "MOOD=wrong", code=code)
     ann.stead("rollback", code=code)
@@ -175,10 +173,7 @@ def check_web_ui_rolls_back(ann, lab, host):
                 data = urlencode({**form, **changes})
                 return get("http://127.0.0.1:9631/actions", "-HSec-Fetch-Site:none", "-d", data)
 
-            stale = (
-                {"expected_revision": 1} if uses_fleet_engine() else {"expected_rollout": "other"}
-            )
-            assert "in the meantime" in roll_back(**stale, id="0" * 32)
+            assert "in the meantime" in roll_back(expected_revision=1, id="0" * 32)
             roll_back()
             until(
                 "the previous release serves",

@@ -19,7 +19,7 @@ from tests.support.lab.isolation import (
     run_as,
 )
 from tests.support.lab.lab import Lab
-from tests.support.lab.laptop import Laptop, format_host_options
+from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.packages.image_application import write_application
 from tests.support.packages.oci_archive import file
 
@@ -47,9 +47,10 @@ def test_undeclared_data_and_database_url_survive_an_update_and_a_restore(
     old_url = ann.run("run", "printenv", "DATABASE_URL").stdout.strip()
     ann.stead("set", "DSN", stdin=f"{old_url}?sslmode=disable\n")
 
-    # Files outside a volume cause a warning, and block backups and updates.
+    # Files outside a volume are a problem, and block backups and updates.
     ann.stead("run", "sh", "-c", "mkdir -m 700 uploads; echo a >uploads/a; chown -R 1000 uploads")
-    assert any("/app/uploads" in warning for warning in ann.json("status")["warnings"])
+    problems = ann.json("status", code=Exit.PROBLEM_FOUND)["problems"]
+    assert any("/app/uploads" in problem for problem in problems)
     ann.stead("backup", code=ServiceError.exit_code)
     write_application(ann.folder / "image.tar", "two")
     ann.commit()

@@ -54,9 +54,9 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
         assert fetch_pages(lab, own_hosts, f"{name}.test") == {"one fine"}
         status = laptop.json("status", f"--env={environment}")
         assert status["problems"] == []
-        # A new archiver is unverified until it has saved its first base backup.
-        warnings = [warning for warning in status["warnings"] if "-archiver" not in warning]
-        assert not [warning for warning in warnings if name in warning.split(":")[1]]
+        # The hosts have no cgroup controllers, and the application does not use its database.
+        risks = [check for check in status["checks"] if check["result"] == "at risk"]
+        assert {check["subject"] for check in risks} <= {"limits"}
 
     # Each service can reach only itself and its database, and sees only its own secrets.
     listeners = {
@@ -94,14 +94,14 @@ def test_only_declared_connections_succeed(ann: Laptop, lab: Lab, release: Path)
 
 
 def test_project_from_old_release_can_be_isolated_and_moved_to_new_host(
-    ann: Laptop, lab: Lab, old_release: Path
+    ann: Laptop, lab: Lab
 ) -> None:
     """Without isolation, all services share the user `hab`.
 
     `read_data` returns a secret, an uploaded file and a database row.
     """
     host, new_host = lab.boot(2)
-    old = deploy_with_old_release(ann, old_release, [host])
+    old = deploy_with_old_release(ann, [host])
     assert_error(ann.run("up", "--yes", "--json", code=Exit.CONFLICT), ErrorCode.MISSING_LINES)
     ann.commit("stead.toml", "healthy-for", "isolate = false\nhealthy-for")
     ann.stead("up", "--yes")

@@ -129,13 +129,13 @@ def echo(lab: Lab, sender: str, address: str, guest: str, data: bytes) -> bytes:
 
 
 def test_project_from_old_release_with_database_on_guest_can_be_isolated(
-    ann: Laptop, lab: Lab, guest: Guest, old_release: Path
+    ann: Laptop, lab: Lab, guest: Guest
 ) -> None:
     (second,) = lab.boot(1)
     first = guest.join(lab)
     with entered(lab.network):
         guest.boot()
-    deploy_with_old_release(ann, old_release, [first, second])
+    deploy_with_old_release(ann, [first, second])
     ann.commit("stead.toml", "healthy-for", "isolate = false\ndisposable-data = true\nhealthy-for")
     ann.stead("up", "--yes")
     processes = [read_processes(lab, first), list_database_clients(lab, first)]

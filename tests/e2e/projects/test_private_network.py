@@ -10,10 +10,8 @@ from functools import partial
 
 import pytest
 
-from supervisor.features.projects.core.network_problems import (
-    ADDRESS_FALLBACK_TOPIC,
-    REJECTED_CLIENT_TOPIC,
-)
+from stead.cli.project.status_risks import ADDRESS_FALLBACK_TOPIC
+from supervisor.health.network_risks import REJECTED_CLIENT_TOPIC
 from supervisor.model.verdict import Level
 from tests.support import waiting
 from tests.support.lab.deployments import DOMAIN, deploy_greeter, fetch_pages

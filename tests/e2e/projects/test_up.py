@@ -43,7 +43,7 @@ def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> Non
         for line in process.stdout:
             lines.append(line)
             step = "".join(filter(str.isalpha, line.replace("web1", "").replace("web2", "")))
-            if step not in seen and not line.startswith((" ", "https://", "error")):
+            if step not in seen and not line.startswith((" ", "+ ", "https://", "error")):
                 seen.add(step)
                 time.sleep(0.1 * (len(seen) % 4))
                 break
@@ -257,7 +257,7 @@ def test_concurrent_deployments_queue_and_outdated_commit_is_refused(ann: Laptop
     bob = ann.clone("bob")
     ann.commit("server.pl", '"one"', '"two"')
     anns_deployment = ann.start("up")
-    read_until(anns_deployment, "updating")
+    read_until(anns_deployment, "published revision")
     # Simulate a suspended laptop whose connections stay open.
     os.killpg(anns_deployment.pid, signal.SIGSTOP)
     try:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Laptop, format_host_options
-from tests.support.lab.old_release import OldLaptop, run_sql, upgrade_to_previous
+from tests.support.lab.old_release import OldLaptop, run_sql
+from tests.support.release_builds import build_released
+from tests.support.released.releases import PREVIOUS
 
 DATABASE_SETTING = 'database = "postgresql"\n'
 # This script tries each ADDRESS:PORT argument, and prints those that accept a connection.
@@ -45,21 +46,23 @@ def list_listeners(lab: Lab, host: str) -> dict[str, str]:
     }
 
 
-def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str]) -> OldLaptop:
-    """Deploy a project with an old Stead release, and add a secret, a file and a database row.
+def deploy_with_old_release(laptop: Laptop, hosts: list[str]) -> OldLaptop:
+    """Deploy a project with the previous release, and add a secret, a file and a database row.
 
-    Afterwards, the hosts run the previous release, and both laptops use one project directory.
+    The project is not isolated, and its file does not say so. Afterwards, both laptops use one
+    project directory.
     """
     laptop.lab.point_dns(DOMAIN, *hosts)
     settings = FAST_ROLLOUT + ("separate-data = true\n" if hosts[1:] else "")
-    old_laptop = OldLaptop(laptop.lab, old_release, laptop.home).create("greeter", settings)
+    old_laptop = OldLaptop(laptop.lab, build_released(PREVIOUS), laptop.home)
+    old_laptop.create("greeter", f"isolate = false\n{settings}")
     old_laptop.commit(
         "habitat/plan.toml", "overlap = true", 'overlap = true\ndata = ["app/uploads/"]'
     )
     old_laptop.stead(
         "up", *format_host_options(hosts), f"--domain={DOMAIN}", "--database=postgresql"
     )
-    old_laptop.commit()
+    old_laptop.commit("stead.toml", "isolate = false\n", "")
     old_laptop.stead("set", "API_TOKEN", stdin="hunter2\n")
     old_laptop.stead("run", "sh", "-c", "echo picture > uploads/a.png")
     run_sql(
@@ -67,6 +70,5 @@ def deploy_with_old_release(laptop: Laptop, old_release: Path, hosts: list[str])
         hosts[0],
         "CREATE TABLE orders (id serial, item text); INSERT INTO orders VALUES (1, 'tea')",
     )
-    upgrade_to_previous(old_laptop, "host", "add", hosts[0])
     laptop.folder = old_laptop.folder
     return old_laptop

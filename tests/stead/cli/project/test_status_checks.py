@@ -11,6 +11,7 @@ from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.status_types import Problem, RequirementRow, RequirementState
 from supervisor.fleet.messages import FleetStatus
 from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.database_usage import USES_SQLITE
 
 PROJECT = Project(name="shop", environment="staging", domains=("shop.example",))
 APP, DATABASE = "shop-staging.default", "shop-staging-postgresql.default"
@@ -54,7 +55,7 @@ def translate(*problems, project=PROJECT, hosts=HOSTS, data=(), **fields):
         (build_problem("incident", incident_topic="release"), "release", "needs attention"),
         (build_problem("degraded", incident_topic="crashes"), "application", "needs attention"),
         (build_problem("a later kind", group=""), "other", "needs attention"),
-        (build_problem("job failed", "at risk"), "job", "at risk"),
+        (build_problem("job failed", "at risk"), "job", "needs attention"),
         (build_problem("changing", "changing", need="settings"), "release", "unverified"),
         (build_problem("unverified", "unverified", "", need="visit"), "port", "unverified"),
     ],
@@ -109,6 +110,18 @@ def test_a_port_that_both_the_hosts_and_this_machine_find_closed_is_one_check():
     checks = translate(incident, build_problem("check failed", group="", need="visit")).checks
     failed = [(check.kind, check.command) for check in checks if check.result == "failed"]
     assert failed == [("port", command)]
+
+
+def test_an_idle_server_is_unverified_unless_sqlite_takes_its_place():
+    def list_results(*problems):
+        checks = translate(*problems).checks
+        return [check.result for check in checks if check.subject == "database usage"]
+
+    idle = build_problem("notice", "at risk", topic=DATABASE)
+    assert list_results(idle) == ["unverified"]
+    assert list_results(idle, build_problem("no connection", topic=DATABASE, text=USES_SQLITE)) == [
+        "failed"
+    ]
 
 
 def test_both_ends_of_a_broken_tunnel_are_one_check():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stead.project.tls_key_rules import choose_hosts, list_certificate_names
+from stead.plan.tls_key_rules import choose_hosts, list_certificate_names
 from supervisor.certificates.messages import CertificateUser
 
 ISOLATED = CertificateUser(group="api.default", members=["b", "c"], is_isolated=True)
