@@ -24,7 +24,7 @@ from stead.apply.options import ApplyOptions
 from stead.apply.progress_log import ProgressLog
 from stead.apply.project_backups import end_project_backups
 from stead.apply.restoring import run_restore
-from stead.apply.revision_wait import await_revision
+from stead.apply.revision_wait import await_revision, explain_failure
 from stead.apply.secret_requests import SecretRunner
 from stead.apply.service_adoption import take_over
 from stead.apply.site_rules import change_proxy_settings, change_rules
@@ -178,7 +178,8 @@ class Executor:
             self.revision = self._ring.send(request)
         else:
             stage_configs(self._ring.on(step.restore.lead.host), step.new_configs)
-            run_restore(self._ring, step.restore, request)
+            with explain_failure(self._ring, self._plan.state.facts.now):
+                run_restore(self._ring, step.restore, request)
             self.revision = self._ring.on(step.restore.lead.host).send(GetFleet()).revision
         if step.declaration.services and self._target.logins is not None:
             self._target.logins.record_hosts()

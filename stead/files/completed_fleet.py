@@ -36,6 +36,7 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
     unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.
     # A rename that lacks the backup key is refused later, together with all else that it lacks.
     missing_key: SteadError | None = None
+    exposed_secrets: tuple[str, ...] = ()  # They get new values, and not those in the backups.
     restored_services: tuple[str, ...] = ()  # Those whose data this apply replaces.
     # By group, the variables that replace those which a project has in the ring.
     restored_variables: dict[str, dict[str, object]] = field(default_factory=dict)
@@ -53,6 +54,8 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
 
     def find_saved_value(self, secret: str) -> str | None:
         """Return the value that a secret has in the newest backup that contains it."""
+        if secret in self.exposed_secrets:
+            return None
         for name, backup in sorted(self.saved.items(), key=lambda item: -item[1].at):
             group = str(self.services[name].spec.service_group)
             values = {group: backup.group.secrets, SECRETS_GROUP: backup.group.alerts}

@@ -31,15 +31,21 @@ class ProjectDirectory(Struct, frozen=True, kw_only=True):
     is_changed: bool = False
     changed_keys: tuple[str, ...] = ()
     previous_hosts: tuple[Login, ...] = ()
+    previous_text: str = ""
 
     def save(self) -> None:
         if self.is_changed:
-            file = (self.path / PROJECT_FILE).resolve()
-            write_atomic(
-                file,
-                self.text.encode(),
-                mode=file.stat().st_mode & 0o777 if file.exists() else 0o644,
-            )
+            self._write(self.text)
+
+    def revert(self) -> None:
+        """Undo `save`. A file that the command has created stays."""
+        if self.is_changed and self.previous_text:
+            self._write(self.previous_text)
+
+    def _write(self, text: str) -> None:
+        file = (self.path / PROJECT_FILE).resolve()
+        mode = file.stat().st_mode & 0o777 if file.exists() else 0o644
+        write_atomic(file, text.encode(), mode=mode)
 
 
 def find_project(
@@ -89,6 +95,7 @@ def find_project(
         is_changed=text != old_text,
         changed_keys=tuple(values),
         previous_hosts=read_hosts(old_text, environment),
+        previous_text=old_text,
     )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from hart.runtime.database_url import URL_PATH
 from stead.apply.backup_preparation import BackupPreparation, name_key_secret
 from stead.apply.options import ApplyOptions
 from stead.apply.project_backup_key import keep_key
@@ -23,6 +24,7 @@ from stead.cli.fleet.backup import merge_catalogs
 from stead.cli.fleet.backup_copies import LocalCopy, find_copies, require_origin
 from stead.cli.fleet.backup_stores import find_fleet_key, read_source
 from stead.cli.fleet.restore_sources import Wish, choose_copy
+from stead.cli.project import last_deployment
 from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
 from stead.cli.project.backup_gathering import BackupGathering
 from stead.cli.project.backup_sets import list_regular
@@ -33,8 +35,11 @@ from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
+from stead.hosts.departure_rules import BACKUP_KEYS, TLS_KEYS, WEBHOOK
+from stead.hosts.site_settings import NO_AUTHORITY
 from stead.plan import placement, restore_plan
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.implied.database_logins import name_login_secret
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, UnavailableError, UsageError
@@ -53,6 +58,7 @@ from supervisor.model.backups.tasks import (
     RestorePoint,
     SavedGroup,
 )
+from supervisor.model.secrets.versions import split_name
 
 
 def place_services(target: Target, fleet: FleetFile, state: RingState) -> dict[str, set[str]]:
@@ -79,6 +85,13 @@ def list_lost_services(target: Target, fleet: FleetFile, state: RingState) -> li
     return lost
 
 
+def _list_generated_variables(saved: SavedGroup) -> set[str]:
+    """Return the secrets that Stead has generated for the application, such as SECRET_KEY."""
+    keys = {split_name(name)[0] for name in saved.secrets}
+    paths = (path for path in saved.file_keys if path[0] == "env" and path != URL_PATH)
+    return {path[-1] for path in paths if ".".join(path) in keys}
+
+
 class DataRecovery:
     """One restore. `cleanup` deletes what is sent to the hosts for it, unless they adopt it."""
 
@@ -99,9 +112,7 @@ class DataRecovery:
         self, written: FleetFile, options: ApplyOptions, lost: Sequence[str]
     ) -> PreparedRestore:
         application, moment = self._project.service, self._find_moment()
-        wants_newest = not self._wish.backup_id and moment in (None, LATEST)
-        # A ring that has survived has the newest variables.
-        keeps_variables = self._is_declared and wants_newest and self._wish.directory is None
+        keeps_variables = self._keeps_variables(moment)
         names = [*lost] if keeps_variables else sorted({*lost, application})
         self._hosts = {name: self._choose_host(written, name) for name in names}
         choices = self._gather(written, moment) if is_on_hosts(written.backups.place) else {}
@@ -112,10 +123,14 @@ class DataRecovery:
             choices = self._choose(names, moment, self._read_catalogs(fleet, names))
         requests = {name: self._build_request(fleet, name, choices[name]) for name in names}
         points = {name: self._preview(request) for name, request in requests.items()}
+        if not self._wish.is_specific:
+            last_deployment.read(self._checkout).refuse_older_backups(points, self._state.fleet)
         saved = None
         if not keeps_variables:
-            saved = self._read_settings(fleet, points[application])
+            saved = self._read_settings(fleet, points[application].backup_id)
             fleet = self._restore_settings(fleet, saved)
+        if saved is not None and not self._is_declared:
+            fleet = self._replace_passwords(fleet, saved)
 
         def before_steps(plan: FleetPlan) -> None:
             options.before_steps(plan)
@@ -130,10 +145,24 @@ class DataRecovery:
                 (item for item in ids if item.startswith(self._wish.backup_id)),
                 fleet.saved[min(fleet.saved.keys() & lost)].id,
             ),
-            moments={name: point.files_at or point.at for name, point in points.items()},
+            points=points,
             saved=saved,
             is_recovery=True,
         )
+
+    def repeat_variables(self, written: FleetFile, backup_ids: Mapping[str, str]) -> FleetFile:
+        """Restore the variables of an earlier attempt again, whose backups are by service."""
+        application = self._project.service
+        if self._keeps_variables(self._find_moment()):
+            return written
+        self._hosts = {application: self._choose_host(written, application)}
+        fleet = self._read_backups(written)
+        return self._restore_settings(fleet, self._read_settings(fleet, backup_ids[application]))
+
+    def _keeps_variables(self, moment: float | None) -> bool:
+        """Return whether the newest variables are wanted, and a surviving ring still has them."""
+        wants_newest = not self._wish.backup_id and moment in (None, LATEST)
+        return self._is_declared and wants_newest and self._wish.directory is None
 
     def _find_moment(self) -> float | None:
         wish = self._wish
@@ -287,13 +316,36 @@ class DataRecovery:
 
     # --- The variables
 
-    def _read_settings(self, fleet: FleetWithBackups, point: RestorePoint) -> SavedGroup:
+    def _read_settings(self, fleet: FleetWithBackups, backup_id: str) -> SavedGroup:
         name = self._project.service
-        if name in fleet.saved and fleet.saved[name].id == point.backup_id:
+        if name in fleet.saved and fleet.saved[name].id == backup_id:
             return fleet.saved[name].group
         source = self._build_source(fleet, name)
-        request = ReadBackupSettings(service=name, backup_id=point.backup_id, source=source)
+        request = ReadBackupSettings(service=name, backup_id=backup_id, source=source)
         return self._ring.send_to(self._hosts[name], request).group
+
+    def _replace_passwords(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
+        """Give a new ring other database passwords than the lost hosts know, and name the rest."""
+        project = self._project
+        kinds = [name_kind(project, name) for name in fleet.services if name != project.service]
+        _, secrets = read_saved_variables(saved, str(project.group), {})
+        kept = {BACKUP_KEYS, *(key.removeprefix("env.") for key in secrets)}
+        kept.update(_list_generated_variables(saved))
+        if project.domains and project.certificate_authority != NO_AUTHORITY:
+            kept.add(TLS_KEYS)
+        if saved.alerts:
+            kept.add(WEBHOOK)
+        if kinds:
+            say(
+                "the databases get new passwords, because the former hosts know the old ones; any "
+                "copy that you use elsewhere stops working"
+            )
+        say(
+            "the former hosts keep these secrets, which stay valid until you change them: "
+            + ", ".join(sorted(kept))
+        )
+        names = tuple(name_login_secret(project.service, kind) for kind in kinds)
+        return replace(fleet, exposed_secrets=names)
 
     def _restore_settings(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
         application, group = self._project.service, str(self._project.group)

@@ -10,7 +10,7 @@ application fails.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from stead.cli.fleet import backup
 from stead.cli.fleet.backup_stores import read_source
 from stead.cli.fleet.restore import PartChooser
 from stead.cli.fleet.restore_sources import OtherProject, SourceOptions, Wish, open_source
+from stead.cli.project import last_deployment
 from stead.cli.project.backing_up import list_backed_up
 from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
 from stead.cli.project.connecting import translate_for_ring
@@ -65,7 +66,10 @@ class DataReplacement:
         self._ring, self._state, self._cleanup = ring, state, cleanup
         self._choosers: list[PartChooser] = []
 
-    def prepare(self, fleet: FleetFile, options: ApplyOptions) -> PreparedRestore:
+    def prepare(
+        self, fleet: FleetFile, options: ApplyOptions, repeated: Mapping[str, str]
+    ) -> PreparedRestore:
+        """Return the restore. `repeated` has the backup IDs of a failed attempt, by service."""
         wish, moment = self._wish, self._wish.at
         keep_key(self._ring, self._state)
         if wish.before_release:
@@ -80,7 +84,7 @@ class DataReplacement:
         if wish.is_move and not (wish.backup_id or moment or wish.directory or self._origin):
             # The move brings PostgreSQL's last commit, as its log would.
             services = [name for name in services if name_kind(self._project, name) != "postgresql"]
-        requests = self._build_requests(services, moment)
+        requests = self._build_requests(services, moment, repeated)
         own_request = requests.pop(self._project.service)
         parts = [self._choose(request) for request in requests.values()]
         declared = self._state.fleet.declaration.data.get(self._project.service, DeclaredData())
@@ -89,6 +93,7 @@ class DataReplacement:
         else:
             application = self._choose(own_request)
         self._refuse_continued_data([*parts, application])
+        self._refuse_older_backups([application, *parts], is_repeated=bool(repeated))
         contents = self._read_contents(application)
         has_files = backup.get_status(self._state, self._project.service).has_data
         if not declared.is_disposable and (has_files or contents.has_data):
@@ -133,7 +138,7 @@ class DataReplacement:
             fleet=replace(fleet, restored_services=tuple(part.request.service for part in parts)),
             options=options,
             backup_id=next((item for item in ids if item.startswith(self._wish.backup_id)), ids[0]),
-            moments={name: point.files_at or point.at for name, point in points.items()},
+            points=points,
         )
 
     # --- The release
@@ -182,9 +187,9 @@ class DataReplacement:
         )
 
     def _build_requests(
-        self, services: Sequence[str], moment: float | None
+        self, services: Sequence[str], moment: float | None, repeated: Mapping[str, str]
     ) -> dict[str, RestoreService]:
-        choices = dict.fromkeys(services, Choice(at=moment))
+        choices = {name: Choice(backup_id=repeated.get(name, ""), at=moment) for name in services}
         if self._wish.backup_id:
             catalogs, errors = self._read_catalogs(services)
             named = find_backup(self._wish.backup_id, catalogs, errors)
@@ -248,6 +253,11 @@ class DataReplacement:
                     next="run git pull; or, to return to these hosts, pass the ID of a backup",
                 )
 
+    def _refuse_older_backups(self, parts: Sequence[RestorePart], *, is_repeated: bool) -> None:
+        if not (self._wish.is_specific or is_repeated):
+            points = {part.request.service: part.point for part in parts}
+            last_deployment.read(self._checkout).refuse_older_backups(points, self._state.fleet)
+
     def _build_sources(self, service: str) -> SourceOptions:
         sources = SourceOptions(directory=self._wish.directory)
         if self._origin is None:
@@ -289,7 +299,9 @@ class DataReplacement:
         if not (rows := [row for row in rows if row.at <= (request.at or LATEST)]):
             raise NotFoundError(name, "has no backup of that time", next="stead backup --list")
         row = max(rows, key=lambda row: row.at)
-        point = RestorePoint(backup_id=request.backup_id or row.id, at=row.at)
+        point = RestorePoint(
+            backup_id=request.backup_id or row.id, at=row.at, generation=row.generation
+        )
         return RestorePart(
             host=host, request=replace(request, source=source), subject=name, point=point
         )

@@ -22,7 +22,7 @@ from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
-from stead.cli.project import unfinished_restore
+from stead.cli.project import last_deployment, unfinished_restore
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
 from stead.cli.project.first_starts import watch_first_starts
@@ -106,6 +106,7 @@ def deploy(
         if is_restore and is_converting(state) and has_same_hosts:
             state = _declare_backups(checkout, target, options, state)
         change.review(state)
+        change.accept_outdated_data(target.ring, state)
         if not state.fleet.revision and adjust is None:
             checkout.save()  # If the build stops, its advice needs the hosts.
             options = replace(options, clone=find_clone(path, undo_policy))
@@ -147,11 +148,13 @@ def deploy(
             raise
         checkout.save()
         watch_first_starts(project, connections, target.ring, state)
+        deployed = target.ring.send(GetFleet())
+        last_deployment.record(checkout, deployed)
         change.finish(state)
         if adjust is None:
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
-        return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+        return _build_result(checkout, fleet, deployed)
 
 
 def _declare_backups(

@@ -16,8 +16,11 @@ from msgspec.structs import replace
 from stead.apply.line_format import split_table
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone
+from stead.apply.ring import Ring
+from stead.cli.project import host_reset, last_deployment
 from stead.cli.project.connecting import find_ring_name
 from stead.cli.project.data_checks import refuse_split_data
+from stead.cli.project.failed_recovery import undoing_failure
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
 from stead.cli.project.unstopped_hosts import look_for_hosts
@@ -42,6 +45,9 @@ from steadlib.cli.console import say
 from steadlib.errors import ConflictError, NotFoundError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost
+from supervisor.fleet.data.messages import AcceptData
+from supervisor.model.backups.source_paths import is_on_hosts
+lazy from stead.cli.fleet.backup import choose_host
 
 
 class HostChange:
@@ -61,9 +67,8 @@ class HostChange:
         self._yes, self._force = yes, force
         self._reviewed_hosts: dict[str, DeclaredHost] | None = None
         self._silent_entries: list[str] = []  # The hosts that were lost earlier, and still are.
-        self._abandoned_entries: list[
-            str
-        ] = []  # The lost hosts that a restore's new ring replaces.
+        self._abandoned_entries: list[str] = []  # The lost hosts that a new ring replaces.
+        self._last = last_deployment.read(checkout)
         self.departure: Departure | None = None
 
     @property
@@ -75,6 +80,7 @@ class HostChange:
         """Find the project's ring, and check a change of its hosts. Call this before the setup."""
         connections = self._connections
         connections.try_each(connections.log_in, is_quiet=True)
+        self._reset_returning_hosts()
         ring_name = find_ring_name(connections)
         contact, declaration = self._find_declaration(connections.usable)
         self._refuse_unreachable(declaration)
@@ -82,7 +88,8 @@ class HostChange:
             earlier = self._list_earlier_hosts()
             contact, declaration = self._find_declaration(earlier)
             if not contact and self._options.is_restore:
-                self._abandoned_entries = [key for key in earlier if key in connections.failures]
+                self._abandoned_entries = self._list_abandoned(earlier)
+                connections.enter_context(undoing_failure(self._checkout, connections))
         advise_for_project(self._project, [*declaration.hosts, *connections.former_logins])
         connections.fleet = replace(connections.fleet, name=connections.ring_name or ring_name)
         if not contact:
@@ -104,9 +111,11 @@ class HostChange:
         if self._reviewed_hosts == state.fleet.declaration.hosts:
             return
         self._reviewed_hosts = state.fleet.declaration.hosts
-        sighting = look_for_hosts(
-            connections, state, self._select_unstopped(state.fleet.declaration.unstopped_hosts)
-        )
+        unstopped = set(state.fleet.declaration.unstopped_hosts)
+        if self._last.is_missed_by(state.fleet):
+            self._confirm_outdated_hosts(state)
+            unstopped.update(set(self._last.hosts) - state.fleet.declaration.hosts.keys())
+        sighting = look_for_hosts(connections, state, self._select_unstopped(unstopped))
         self._silent_entries = sighting.silent
         self.departure = plan_departure(
             project, connections, state, self._options, sighting.returned
@@ -117,6 +126,14 @@ class HostChange:
         self._refuse_outdated_file(self.departure)
         jobs = self._select_jobs(self._list_draining(), state)
         confirm_plan(self.departure.plan, yes=self._yes, notes=running_jobs.plan(jobs))
+
+    def accept_outdated_data(self, ring: Ring, state: RingState) -> None:
+        """Make the hosts' data the newest, if --leave-data has given up that of other hosts."""
+        if self._options.is_restore:
+            return
+        for name, number in self._last.list_missed_generations(state.fleet).items():
+            request = AcceptData(service=name, newer_generation=number)
+            say(f"the data of {name} has {ring.send_to(choose_host(state, name), request)}")
 
     def end_jobs(self, plan: FleetPlan) -> None:
         """Wait for the jobs that would lose their host or a server, or interrupt them."""
@@ -168,6 +185,75 @@ class HostChange:
             if self.departure is not None:
                 self._connections.release_hosts()  # Hosts are locked together, in their order.
                 self.departure.finish(self._connections)
+
+    def _confirm_outdated_hosts(self, state: RingState) -> None:
+        """Refuse hosts that have missed a restore, unless the user chooses them on purpose."""
+        project, options = self._project, self._options
+        hosts = summarize_names([Login.parse(key).label for key in state.fleet.declaration.hosts])
+        if options.names_data if options.is_restore else options.may_leave_data:
+            line = f"continue on {hosts}, and give up the newer data of {project.service} elsewhere"
+            confirm_plan([line], yes=self._yes)
+            return
+        choice = f"to continue with that data: {project.format_command('up')} --leave-data"
+        if options.is_restore:
+            choice = "to restore there, pass the ID of a backup or --from DIR"
+        raise ConflictError(
+            project.service,
+            f"has been restored on other hosts, so its data on {hosts} is outdated",
+            next=f"correct the hosts in {PROJECT_FILE}, as with git pull; or, {choice}",
+        )
+
+    def _reset_returning_hosts(self) -> None:
+        """Take the hosts that the command line brings back out of their former ring."""
+        project, connections = self._project, self._connections
+        previous = {login.label for login in self._checkout.previous_hosts}
+        added = [key for key in connections.usable if Login.parse(key).label not in previous]
+        surveys = dict(zip(added, map_concurrently(added, connections.survey), strict=True))
+        if not previous or not any(survey.known_ring_keys for survey in surveys.values()):
+            return
+        ring = self._find_current_ring()
+        entries = [
+            entry
+            for entry, survey in surveys.items()
+            if host_reset.needs_reset(project, Login.parse(entry), survey, ring)
+        ]
+        if not entries or (ring is None and not self._options.is_restore):
+            return
+        names = summarize_names([Login.parse(entry).label for entry in entries])
+        if ring is None and is_on_hosts(project.backup_location) and not self._options.names_data:
+            raise ConflictError(
+                names,
+                f"has only backups from before it left {project.service}",
+                next="add --from DIR for a newer copy; or, to restore one of these backups, pass "
+                "its ID or --at latest",
+            )
+        line = f"{names}: stop its services and delete its outdated settings; keep its data"
+        confirm_plan([line], yes=self._yes)
+        map_concurrently(entries, lambda entry: host_reset.reset_host(project, connections, entry))
+
+    def _find_current_ring(self) -> host_reset.CurrentRing | None:
+        """Ask the hosts that the file has had before this command, through separate connections."""
+        entries = [login.to_entry() for login in self._checkout.previous_hosts]
+        with Connections(self._connections.fleet, former_entries=entries) as separate:
+            separate.try_each(separate.log_in, entries, is_quiet=True)
+            for entry in entries:
+                with suppress(SteadError):
+                    if (state := separate.read_fleet(entry)).revision:
+                        keys = separate.survey(entry).known_ring_keys
+                        return host_reset.CurrentRing(declaration=state.declaration, key_names=keys)
+        return None
+
+    def _list_abandoned(self, earlier: Iterable[str]) -> list[str]:
+        """Return the earlier hosts that may start the project again, with its outdated data."""
+        connections, entries = self._connections, list(self._last.unstopped_hosts)
+        for entry in earlier:
+            if entry in connections.failures:
+                entries.append(entry)
+                continue
+            survey = connections.survey(entry)  # Only its supervisor may be down.
+            if survey.ring_keys and self._project.service in survey.system.services:
+                entries.append(entry)
+        return entries
 
     def _refuse_outdated_file(self, departure: Departure) -> None:
         """Refuse to remove a host that the user has not asked for, and may not know of."""

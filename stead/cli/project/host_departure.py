@@ -64,6 +64,7 @@ class HostOptions(Struct, frozen=True, kw_only=True):
     purges: bool = False
     may_leave_data: bool = False
     is_restore: bool = False  # A restore takes the backups along from each reachable host.
+    names_data: bool = False  # Whether the restore has an ID, a moment or a local copy.
     job_wait_s: float = JOB_WAIT_S
 
     def names(self, entry: str) -> bool:

@@ -11,7 +11,7 @@ from stead.files.completed_fleet import FleetWithBackups
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from supervisor.model.backups.data_loss import FILES
-from supervisor.model.backups.tasks import SavedGroup
+from supervisor.model.backups.tasks import RestorePoint, SavedGroup
 
 
 class RestoreWish(Struct, frozen=True, kw_only=True):
@@ -28,6 +28,12 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
     is_move: bool = False  # Whether the data moves to other hosts afterwards.
 
     @property
+    def is_specific(self) -> bool:
+        """Whether the user has chosen the data, and not only where to look for the newest."""
+        has_moment = self.at is not None or bool(self.before_release)
+        return bool(self.backup_id) or has_moment or self.origin is not None
+
+    @property
     def text(self) -> str:
         """What tells this restore from another one."""
         environment = self.origin.project.environment if self.origin else ""
@@ -36,12 +42,12 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
 
 
 class PreparedRestore(Struct, frozen=True, kw_only=True):
-    """The apply that carries a restore out. `moments` has the time of each service's data."""
+    """The apply that carries a restore out. `points` has each service's data."""
 
     fleet: FleetWithBackups
     options: ApplyOptions
     backup_id: str
-    moments: dict[str, float]
+    points: dict[str, RestorePoint]
     saved: SavedGroup | None = None  # The application's settings, if they are restored.
     is_recovery: bool = False
 

@@ -14,10 +14,23 @@ from msgspec.structs import replace
 from stead.apply.backup_keys import advise_key
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.releases import BuildOptions
+from stead.apply.ring import Ring
 from stead.apply.target import Target
 from stead.cli.fleet.restore_sources import OtherProject
-from stead.cli.project import connecting, data_move, data_recovery, deploying, unfinished_restore
-from stead.cli.project.backing_up import build_no_backups_error, name_project_backups
+from stead.cli.project import (
+    connecting,
+    data_move,
+    data_recovery,
+    deploying,
+    last_deployment,
+    unfinished_restore,
+)
+from stead.cli.project.backing_up import (
+    build_no_backups_error,
+    fetch_catalogs,
+    name_project_backups,
+)
+from stead.cli.project.backup_sets import list_regular
 from stead.cli.project.data_replacement import DataReplacement
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
@@ -73,6 +86,7 @@ class Restore:
                     revert_files(ring, str(project.group), prepared.saved.files)
             if destination is not None:
                 result = self._move(destination)
+        last_deployment.record_base_backups(self._checkout, record.backup_ids.values())
         unfinished_restore.forget(self._checkout)
         moments = {name_kind(project, name): format_at(at) for name, at in record.moments.items()}
         return replace(result, backup=record.backup_id, resumed=prepared is None, moments=moments)
@@ -84,8 +98,13 @@ class Restore:
         builds: BuildOptions,
         hosts: HostOptions = NO_HOST_OPTIONS,
     ) -> Result:
+        wish = self._wish
         hosts = replace(
-            hosts, may_leave_data=True, is_restore=True, job_wait_s=self._wish.job_wait_s
+            hosts,
+            may_leave_data=True,
+            is_restore=True,
+            names_data=wish.is_specific or wish.directory is not None,
+            job_wait_s=wish.job_wait_s,
         )
         options = replace(deploying.build_options(builds, yes=self._yes), command=Command.RESTORE)
         return deploying.deploy(
@@ -111,8 +130,12 @@ class Restore:
         checkout, wish, cleanup = self._checkout, self._wish, self._cleanup
         earlier = unfinished_restore.read(checkout)
         if earlier is not None and earlier.is_continued_by(wish.text, state):
+            self._refuse_ambiguous_repetition(target.ring, state, earlier)
             say("completing the interrupted restore, which has already replaced the data")
             self._record = earlier
+            if earlier.has_lost_variables(state):
+                recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
+                fleet = recovery.repeat_variables(fleet, earlier.backup_ids)
             return fleet, options
         if options.builds.pinned:  # The release is not that of the checkout's commit.
             options = replace(options, clone=None)
@@ -121,7 +144,9 @@ class Restore:
             prepared = recovery.prepare(fleet, options, lost)
         else:
             replacement = DataReplacement(checkout, wish, self._origin, target.ring, state, cleanup)
-            prepared = replacement.prepare(fleet, options)
+            prepared = replacement.prepare(
+                fleet, options, self._list_retried_backups(target.ring, state, earlier)
+            )
         record = UnfinishedRestore(
             wish=wish.text,
             at=state.facts.now,
@@ -129,7 +154,8 @@ class Restore:
             generations={status.service: status.generation for status in state.fleet.data},
             is_recovery=prepared.is_recovery,
             backup_id=prepared.backup_id,
-            moments=prepared.moments,
+            moments={name: point.files_at or point.at for name, point in prepared.points.items()},
+            backup_ids={name: point.backup_id for name, point in prepared.points.items()},
         )
         self._prepared, self._record = prepared, record
 
@@ -140,6 +166,38 @@ class Restore:
             unfinished_restore.record(checkout, record)
 
         return prepared.fleet, replace(prepared.options, before_steps=before_steps)
+
+    def _refuse_ambiguous_repetition(
+        self, ring: Ring, state: RingState, earlier: UnfinishedRestore
+    ) -> None:
+        """Refuse a command that could mean either the unfinished restore or a later backup."""
+        if self._means_later_backup(ring, state, earlier):
+            project = self._checkout.project
+            raise ConflictError(
+                project.service,
+                f"has an unfinished restore of backup {earlier.backup_id}, and a later backup",
+                next=f"finish that restore with {project.format_command('up')}, and then repeat "
+                "this command if you want the later backup",
+            )
+
+    def _list_retried_backups(
+        self, ring: Ring, state: RingState, earlier: UnfinishedRestore | None
+    ) -> dict[str, str]:
+        """Return the backups of the attempt that was rolled back, if the command repeats it."""
+        wish = self._wish
+        if earlier is None or wish.is_specific or not earlier.is_retried_by(wish.text, state):
+            return {}
+        if wish.directory is not None or self._means_later_backup(ring, state, earlier):
+            return {}
+        return earlier.backup_ids
+
+    def _means_later_backup(self, ring: Ring, state: RingState, earlier: UnfinishedRestore) -> bool:
+        """Return whether the command asks for the newest backup, and a user has made one since."""
+        if self._wish.is_specific or self._wish.directory is not None:
+            return False
+        catalogs, _ = fetch_catalogs(ring, state, [self._checkout.project.service])
+        rows = (row for catalog in catalogs.values() for row in list_regular(catalog))
+        return any(row.at > earlier.at and not row.is_scheduled for row in rows)
 
     def _move(self, destination: ProjectDirectory) -> Result:
         def bring_backups(

@@ -51,7 +51,7 @@ def build_overview(findings: Findings) -> dict[str, object]:
     has_backups = not state.fleet.declaration.backups.is_declined
     optional = {
         "deployed": describe_deployment(status.history, project.service, release, now_s),
-        "restore": describe_returned_restore(status.data),
+        "restore": describe_returned_restore(status.data, findings.history),
         "rollout": describe_rollback(findings),
         "maintenance": f"on; to end it: {project.format_command('maintenance off')}"
         if rules.get(MAINTENANCE_KEY)
@@ -102,10 +102,13 @@ def describe_deployment(
     return f"{source} by {first.author}, {describe_duration(max(0, round(now_s - first.at)))} ago"
 
 
-def describe_returned_restore(data: Sequence[DataStatus]) -> str:
+def describe_returned_restore(data: Sequence[DataStatus], history: Sequence[Entry]) -> str:
     """Describe the last restore if it was rolled back, and otherwise return ""."""
-    origins = (item.origin for item in data if item.is_returned)
-    return next((f"the last restore was rolled back; the data was {text}" for text in origins), "")
+    if origins := [item.origin for item in data if item.is_returned]:
+        return f"the last restore was rolled back; the data was {origins[0]}"
+    if history and history[0].has_failed and history[0].command is Command.RESTORE:
+        return "the last restore was rolled back, except for the data of lost hosts"
+    return ""
 
 
 def list_addresses(findings: Findings) -> list[str]:

@@ -35,12 +35,12 @@ from supervisor.fleet.messages import FleetState
 from supervisor.model.private_network import NETWORK_SERVICE
 
 
-def record_hosts(fleet: FleetFile) -> None:
+def record_hosts(fleet: FleetFile, entries: Sequence[str]) -> None:
     """Record the hosts of a fleet with services. A read-only home must not stop an apply."""
     path = _locate_record(fleet)
     with suppress(OSError, SteadError):
         make_dirs(path.parent, mode=0o700)
-        write_atomic(path, "\n".join(fleet.ssh_hosts).encode(), durable=False)
+        write_atomic(path, "\n".join(entries).encode(), durable=False)
 
 
 def forget_hosts(fleet: FleetFile) -> None:
@@ -57,18 +57,18 @@ def _locate_record(fleet: FleetFile) -> Path:
 
 def list_earlier_hosts(fleet: FleetFile) -> list[str]:
     """Return the hosts of this machine's last apply, and those that the file has dropped last."""
-    return list(dict.fromkeys([*_list_recorded_hosts(fleet), *_list_dropped_hosts(fleet)]))
+    return list(dict.fromkeys([*list_recorded_hosts(fleet), *_list_dropped_hosts(fleet)]))
 
 
 def list_known_hosts(fleet: FleetFile) -> set[str]:
     """Return the hosts that this clone has ever listed. Another one was added by somebody else."""
     versions = clones.read_versions(fleet.directory, fleet.path.name, since=0)
-    return set(_list_recorded_hosts(fleet)).union(
+    return set(list_recorded_hosts(fleet)).union(
         *(_read_ssh_hosts(fleet, text) for text in versions)
     )
 
 
-def _list_recorded_hosts(fleet: FleetFile) -> list[str]:
+def list_recorded_hosts(fleet: FleetFile) -> list[str]:
     try:
         return _locate_record(fleet).read_text().split()
     except OSError:

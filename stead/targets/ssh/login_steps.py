@@ -30,7 +30,8 @@ class SshLogins:
         return self._network.list_unlinked_hosts(state)
 
     def record_hosts(self) -> None:
-        earlier_hosts.record_hosts(self._connections.fleet)
+        fleet = self._connections.fleet
+        earlier_hosts.record_hosts(fleet, fleet.ssh_hosts)
 
     def release_hosts(self) -> None:
         self._connections.release_hosts()

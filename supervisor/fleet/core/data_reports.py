@@ -432,12 +432,18 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
         known = self.known
         return bool(known and self.staged and self.staged == known.token and self.held != known)
 
+    def find_recovery(self, known: Generation | None) -> RecoveryChoice | None:
+        """Return an operator's choice of a backup, unless the data has been replaced since."""
+        choice, number = self.recovery, (known or FIRST_GENERATION).number
+        return choice if choice is not None and choice.generation == number else None
+
 
 class DataStatus(Struct, frozen=True, kw_only=True):
     """The data and the backups of one service, as commands show them. Times are Unix times.
 
     Attributes:
         is_returned: Whether the data is back because its last restore has failed.
+        newer_generation: The generation of another ring's backups at `place`, if it is later.
         holders: The IDs of the members that have the current data.
         backup_host: The ID of the member that makes the backups, if it is reachable.
         separate_hosts: The IDs of the reachable members that each back up their own data.
@@ -457,6 +463,7 @@ class DataStatus(Struct, frozen=True, kw_only=True):
     generation: int = 0
     origin: str = ""
     is_returned: bool = False
+    newer_generation: int = 0
     holders: list[str] = []
     backup_host: str = ""
     separate_hosts: list[str] = []

@@ -91,6 +91,7 @@ class Situation(Struct, frozen=True, kw_only=True):
     staged: str = ""
     has_begun_move: bool = False
     has_found_no_backup: bool = False
+    has_recovery_choice: bool = False  # Whether an operator has chosen a backup for its next start.
     is_accepted: bool = False  # Whether an operator has allowed an empty start.
     timeline: int | None = None  # None unless its release needs a conversion. A standby has 0.
 
@@ -168,6 +169,8 @@ def _decide_by_generation(seen: Situation) -> Verdict:
         return _decide_for_conversion(seen, seen.timeline)
     if seen.is_replicated:
         return _decide_for_replica(seen)
+    if _must_replace_leftovers(seen):
+        return Verdict.RESTORE
     if not is_outdated(seen) and not _lacks_data(seen):
         # A restore could bring back files that the service has deleted, such as finished jobs.
         return Verdict.EMPTIED if is_emptied(seen) and not seen.is_running else Verdict.START
@@ -192,7 +195,9 @@ def is_outdated(seen: Situation) -> bool:
     if seen.held is not None:
         # The members of a group that continues know what to do with a former member's data.
         may_rejoin = seen.has_several_hosts and seen.has_staying_holder
-        return seen.held < seen.known or (seen.is_retired and not may_rejoin)
+        # Another ring has left a later generation here, but the service still runs with its own.
+        is_foreign = seen.held > seen.known and seen.source is not None and not seen.is_running
+        return seen.held < seen.known or is_foreign or (seen.is_retired and not may_rejoin)
     # Data without a record predates the records, or has been put there by an operator.
     if seen.known.number and seen.reachable_holders:
         return True
@@ -211,6 +216,14 @@ def is_emptied(seen: Situation) -> bool:
     """Return whether all files are gone from the directory in which the service has had data."""
     has_had_data = seen.has_had_files and seen.has_same_directory
     return has_had_data and seen.is_empty and not (seen.is_replicated or seen.is_accepted)
+
+
+def _must_replace_leftovers(seen: Situation) -> bool:
+    """Return whether an operator's recovery meets data that another ring has left on this host."""
+    is_awaited = seen.has_recovery_choice and seen.has_backups and not seen.has_found_no_backup
+    is_foreign = seen.known is None or (seen.held is not None and seen.held > seen.known)
+    has_leftovers = is_foreign and not (seen.is_empty or seen.is_running)
+    return is_awaited and has_leftovers and not seen.reachable_holders
 
 
 def _lacks_data(seen: Situation) -> bool:

@@ -121,7 +121,9 @@ async def accept_data(host: Host, request: AcceptData, _: ProgressCallback) -> s
     keeper, name = host.parts[DataKeeper], validate_service_name(request.service)
     if not (origin := keeper.undeclared.accept(name)):
         service = require_service(host, name)
-        origin = keeper.find(keeper.find_name(service) or service.name).accept()
+        origin = keeper.find(keeper.find_name(service) or service.name).accept(
+            request.newer_generation
+        )
     author = format_author(host, request)
     host.journal.write("service", name, f"the data was {origin}", by=author)
     return origin

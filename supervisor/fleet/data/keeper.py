@@ -351,6 +351,7 @@ class DataKeeper(HostPart, DataGuard):
             generation=known.number if known else 0,
             origin=known.origin if known else "",
             is_returned=known is not None and known.is_return,
+            newer_generation=last.state.newer_generation if last else 0,
             holders=[key for key, item in reports.items() if known and item.has_data_of(known)],
             backup_host=backup_host,
             separate_hosts=separate_hosts,

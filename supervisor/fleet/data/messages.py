@@ -73,6 +73,7 @@ class AcceptData(Request[str], tag="data accept", kw_only=True):
 
     required_role = OperatorRole.ADMINISTER
     service: str
+    newer_generation: int = 0  # One that only the operator knows of, and gives up.
 
 
 class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=True):

@@ -122,6 +122,7 @@ def observe(
         staged=local.staged,
         has_begun_move=local.has_begun_move,
         has_found_no_backup=has_found_no_backup,
+        has_recovery_choice=local.find_recovery(view.known) is not None,
         is_accepted=local.is_accepted,
         timeline=_observe_timeline(view, service, prepared)
         if prepared and kind == "postgresql"

@@ -31,11 +31,13 @@ from supervisor.fleet.core.data_reports import (
     choose_next_number,
     format_return_token,
 )
-from supervisor.fleet.core.owner_lookup import iter_documents
+from supervisor.fleet.core.owner_lookup import find_document, iter_documents
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.restore_rules import ChangeStanding, Hold, PartAction, PartSituation
 from supervisor.fleet.data.client_pause import ClientPause
 from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.worker_tasks import Activity
+from supervisor.model.backups.generations import format_generation
 from supervisor.model.spec.spec import Topology
 from supervisor.service.data.guard import DataObstacle
 from supervisor.service.instance import Service
@@ -121,6 +123,17 @@ def find_hold(view: RingView, service: Service, release: str) -> DataObstacle | 
     return None
 
 
+def _is_recovery_on_trial(view: RingView) -> bool:
+    """Return whether a project has begun with restored data, and has yet to work with it."""
+    known, earliest = view.known, format_generation(clock.wall() - BACKUP_DELAY_MAX_S)
+    if known is None or not known.is_replacement or known.number < earliest:
+        return False
+    document = find_document(view.host.records, view.name)
+    if document.owner == FLEET_FILE or document.revision != 1:
+        return False
+    return not all(item.is_complete for item in fleet_view.FleetView(view.host, document).changes)
+
+
 def _is_about_to_return(part: RingView, restore: ChangeRestore) -> bool:
     return any(
         report.restore_reply is not None
@@ -159,7 +172,7 @@ class RestorePart:
     def delays_backups(self, view: RingView) -> bool:
         pending = self.get_pending(view)
         if pending is None or not pending.number:
-            return False
+            return _is_recovery_on_trial(view)
         is_recent = 0 <= clock.wall() - pending.begun_at < BACKUP_DELAY_MAX_S
         return is_recent and view.is_reachable(pending.lead_host)
 

@@ -390,7 +390,12 @@ class ServiceData:
         known = held if seen.known is not None or held.number else None
         has_had_files = seen.has_had_files and (seen.is_running or not seen.is_empty)
         self._record_held(
-            view, held, known=known, has_begun_move=False, has_had_files=has_had_files
+            view,
+            held,
+            known=known,
+            has_begun_move=False,
+            has_had_files=has_had_files,
+            recovery=None,
         )
         if known is not None:
             self._empty_place = None
@@ -608,9 +613,7 @@ class ServiceData:
         reports = view.read_all_reports(self._name).values()
         has_backups = any(item.backup and item.backup.state.saved for item in reports)
         task = replace(self._build_stage(view, seen.kind), at=inf, has_own_backups=has_backups)
-        known, choice = seen.known, view.records.get(self._name).recovery
-        if choice is not None and choice.generation != (known or FIRST_GENERATION).number:
-            choice = None
+        known, choice = seen.known, view.records.get(self._name).find_recovery(seen.known)
         if choice is not None:
             task = replace(task, allows_differences=choice.allows_differences)
         if choice is not None and (choice.backup_id or choice.at is not None):
@@ -622,7 +625,7 @@ class ServiceData:
                 task = replace(task, backup_id=source.backup_id, at=source.at)
         point = await self._stage(view, task, ignore)
         is_stateless = point is not None and not (point.has_data or point.newest_generation)
-        if point is None or (is_stateless and seen.known is None):
+        if point is None or (is_stateless and seen.known is None and seen.is_empty):
             self._empty_place = view.declaration.backups.place
             return
         restore_id = secrets.token_hex(8)
@@ -707,8 +710,11 @@ class ServiceData:
         part.follow_order(view)
         return view
 
-    def accept(self) -> str:
-        """Let the service start with what its data directory has, and describe that."""
+    def accept(self, newer_generation: int = 0) -> str:
+        """Let the service start with what its data directory has, and describe that.
+
+        `newer_generation` is one that another ring has begun, and that the operator gives up.
+        """
         view = self._read_view()
         if origin := self.shared.give_up_home(view):
             return origin
@@ -718,7 +724,7 @@ class ServiceData:
             view.records.save(self._name, has_had_files=False)
             self._wake()
             return f"accepted as empty on {self._host.sys.hostname}"
-        stored_number = report.state.newer_generation if report else 0
+        stored_number = max(report.state.newer_generation if report else 0, newer_generation)
         is_outdated = seen is not None and stored_number > (seen.held or FIRST_GENERATION).number
         is_outdated = is_outdated or checkpoints.is_behind(view)
         obstacle = self._find_obstacle(view, seen) if seen is not None else None

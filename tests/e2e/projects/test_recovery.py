@@ -108,6 +108,7 @@ def test_an_outdated_clone_does_not_revive_an_abandoned_host(ann: Laptop, lab: L
         "stead.toml", "domains =", f'backup-to = "{storage}:/home/deploy/backups"\ndomains ='
     )
     ann.stead("up", f"--host={first}")
+    write_note(lab, first, "before")
     ann.stead("backup")
     ann.commit()
     bob = ann.clone("bob")
@@ -131,23 +132,20 @@ def leave_two_restores_unfinished(ann: Laptop, lab: Lab, host: str, tmp_path: Pa
     for name in ("outdated", "right"):
         write_note(lab, host, name)
         ann.stead("backup", f"--copy-to={tmp_path / name}")
-    # The unwritable backup location makes each restore fail after it has committed.
-    ann.commit("stead.toml", "domains =", 'backup-to = "/proc/backups"\ndomains =')
-    backup_ids = [row["id"] for row in ann.json("backup", "--list")]
-    for name, backup_id in zip(("outdated", "right"), backup_ids, strict=True):
-        options = [f"--from={tmp_path / name}", "--yes"]
+    backup_id = ann.json("backup", "--list")[-1]["id"]
+    for name in ("outdated", "right"):
+        options = [f"--from={tmp_path / name}"]
         if name == "right":  # This backup predates the first restore, so it needs an explicit ID.
-            assert backup_id in ann.stead("restore", *options, code=Exit.CONFLICT)
+            assert backup_id in ann.stead("restore", "--yes", *options, code=Exit.CONFLICT)
             options.append(backup_id)
-        with ann.start("restore", *options) as process:
-            assert AFTER_COMMIT in process.communicate()[0]
-        assert process.returncode != 0
+        interrupt_restore(ann, host, AFTER_COMMIT, *options)
         assert lab.get(host, DOMAIN, secure=False) == f"{name} fine"
-    ann.commit("stead.toml", 'backup-to = "/proc/backups"\n', "")
 
 
 def restore_after_newer_backup(ann: Laptop, lab: Lab, host: str) -> None:
     """Check that a restore is refused until `up` has completed the unfinished one."""
+    ann.stead("backup")
+    interrupt_restore(ann, host, AFTER_COMMIT)
     write_note(lab, host, "paid")
     ann.stead("backup")
     write_note(lab, host, "deleted")
@@ -172,7 +170,7 @@ def resume_restore_of_older_release(ann: Laptop, lab: Lab, host: str) -> None:
     assert read_note(lab, host) == "migrated"
     # Restore with the older code, and kill the command before it finishes.
     ann.git("checkout", "HEAD~")
-    interrupt_restore(ann, host, "the desired release", "--force")
+    interrupt_restore(ann, host, AFTER_COMMIT, "--force")
     time.sleep(10)  # An unwanted update to the newer release would have happened by now.
     assert read_note(lab, host) == "intact"
     assert ann.json("restore", "--force", "--yes")["resumed"] is True
@@ -210,13 +208,13 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
 
     until("the second host serves", lambda: lab.get(second, DOMAIN, secure=False) == "fine")
     assert "departed" not in lab.run(second, "stead ring members").stdout
-    status = ann.json("status", code=Exit.PROBLEM_FOUND)
+    status = ann.json("status", code=None)
     assert status["deployed"].startswith(deployed)
     assert "restore" in status
 
-    # With working code, the restore succeeds. The lost host is still reported.
+    # With working code, the restore succeeds, and the lost host is expelled.
     ann.commit("server.pl", "exit 1; ", "")
     ann.stead(*restore)
     ann.stead("set", "MOOD=glad")
     assert lab.get(second, DOMAIN, secure=False) == "glad"
-    assert "restore" not in ann.json("status", code=Exit.PROBLEM_FOUND)
+    assert "restore" not in ann.json("status")

@@ -14,10 +14,10 @@ import shutil
 import time
 from difflib import unified_diff
 from pathlib import Path
+from subprocess import Popen
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.databases import (
     AFTER_COMMIT,
     BEFORE_COMMIT,
@@ -26,7 +26,6 @@ from tests.support.lab.databases import (
     REDIS,
     UPLOADS_DIR,
     await_archive,
-    await_idle,
     await_test_data,
     create_stateful_project,
     interrupt_restore,
@@ -41,6 +40,8 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 SERVER_CONTENTS = Path(__file__).with_name("server_contents")
+# The lines of a plan begin like this, as do the other lines that report no progress.
+NO_STEPS = (" ", "+", "-", "~", "error", "plan:", "building", "results", "warning")
 
 
 def check_shell_and_dump_commands(ann: Laptop) -> None:
@@ -131,7 +132,8 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
         }
 
     assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
-    original = dump(old_host)
+    print_passwords = ("run", "printenv", "POSTGRESQL", "MARIADB", "REDIS")
+    original, old_passwords = dump(old_host), ann.run(*print_passwords).stdout.split()
     assert original["settings"] == ["9MB", "1234ms"]
     lab.power_off(old_host)
     ann.stead("restore", f"--host={new_host}", f"--from={tmp_path / 'copy'}")
@@ -141,9 +143,8 @@ def test_dumps_of_all_databases_are_the_same_after_a_restore_on_a_new_host(
         for name in original
         for line in unified_diff(original[name], restored[name], lineterm="")
     )
-    postgresql, mariadb, redis = ann.run(
-        "run", "printenv", "POSTGRESQL", "MARIADB", "REDIS"
-    ).stdout.split()
+    postgresql, mariadb, redis = ann.run(*print_passwords).stdout.split()
+    assert {postgresql, mariadb, redis}.isdisjoint(old_passwords), "the lost host knows these"
     logins = f"""PGPASSWORD={postgresql} stead pkg exec greeter/postgresql psql -XAt -h 127.0.0.1 -U app -c 'SELECT count(*) FROM orders'
         PGPASSWORD=of-the-auditor stead pkg exec greeter/postgresql psql -XAt -h 127.0.0.1 -U audit -c 'SELECT 2'
         MYSQL_PWD={mariadb} stead pkg exec greeter/mariadb mariadb --no-defaults -N -h 127.0.0.1 -u app app -e 'SELECT count(*) FROM notes'
@@ -201,16 +202,13 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     assert_unchanged()
 
     # The application cannot start with this backup, so the restore is rolled back.
-    for options in ([], [f"--host={new_host}"]):
+    for attempts, options in enumerate(([], [f"--host={new_host}"]), 1):
         output = ann.stead("restore", *options, "--yes", code=Exit.SERVICE_FAILED)
         assert "| poisoned" in output or ": poisoned" in output
-        assert "the restore was rolled back" in output
-        kept_dir = re.search(r"is kept in (\S+)", output)[1]
-        assert (
-            lab.run(new_host if options else old_host, f"cat {kept_dir}/uploads/note").stdout
-            == "poisoned"
-        )
+        kept_notes = lab.run(old_host, "cat /hab/service-data/greeter/undone-*/uploads/note")
+        assert kept_notes.stdout == "poisoned" * attempts
         assert_unchanged()
+        assert "restore" in ann.json("status")
 
     # A restore that fails while the old host is off must not affect that host either.
     lab.power_off(old_host)
@@ -222,6 +220,7 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
         "--yes",
         code=Exit.SERVICE_FAILED,
     )
+    assert lab.run(new_host, f"cat {UPLOADS_DIR}/note").stdout == "poisoned"
     lab.power_on(old_host)
     until(
         "the old host is healthy",
@@ -229,6 +228,11 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
         interval_s=2,
     )
     assert_unchanged()
+
+    # The data that the failed restore has left on the new host does not replace the current data.
+    ann.stead("backup")
+    ann.stead("restore", f"--host={new_host}", "--yes")
+    assert read_test_data(lab, new_host) == "current glad ['current']"
 
 
 @pytest.mark.parametrize("is_first_down", [False, True], ids=["planned", "outage"])
@@ -242,14 +246,13 @@ def test_the_application_moves_with_its_database_to_its_second_host(
     lab.run_checked(second, "touch /hab/svc/greeter/data/thumbnail")
     query(lab, first, "SET ROLE app; CREATE TABLE notes AS SELECT 'saved' AS text")
     ann.stead("set", "STRIPE_KEY", stdin="sk-known")
-    output = ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
-    # The fleet's engine neither saves nor replaces disposable files.
-    assert uses_fleet_engine() or "only the files on web1.test" in output
+    ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     if is_first_down:
         lab.power_off(first)
     options = [f"--from={tmp_path / 'copy'}"] if is_first_down else []
     output = ann.stead("restore", f"--host={second}", "--yes", *options)
-    assert uses_fleet_engine() or "that are not in any backup: thumbnail" in output
+    # Disposable files are neither saved nor replaced.
+    lab.run_checked(second, "test -e /hab/svc/greeter/data/thumbnail")
     # Only an unreachable host keeps its secrets, and may have to be stopped later.
     assert bool(re.search("keeps these secrets.*STRIPE_KEY", output)) is is_first_down
     assert ("stead host remove --forget" in output) is is_first_down
@@ -263,6 +266,7 @@ def test_the_application_moves_with_its_database_to_its_second_host(
         lab.run(first, "stead sup status --wait 90")
         assert first in ann.stead("status", code=Exit.PROBLEM_FOUND)
         ann.stead("up", "--yes")
+        assert lab.run(first, "systemctl is-enabled stead").stdout == "disabled\n"
         assert lab.run(first, "grep -l server.p[l] /proc/*/cmdline").stdout == ""
         assert read_test_data(lab, second) == "fine ['saved']"
     assert ann.json("status")["problems"] == []
@@ -277,10 +281,12 @@ def back_up_and_change_data(ann: Laptop, lab: Lab, host: str, *options: str) -> 
     await_archive(lab, host)
 
 
-def interrupt_after_commit_and_resume(ann: Laptop, lab: Lab, host: str, *options: str) -> None:
+def interrupt_after_commit_and_resume(
+    ann: Laptop, lab: Lab, host: str, *options: str, page: str = "saved fine"
+) -> None:
     """Check that repeating a killed restore keeps what was written after its commit."""
     interrupt_restore(ann, host, AFTER_COMMIT, *options)
-    await_test_data(lab, host, "saved fine ['saved']")
+    await_test_data(lab, host, f"{page} ['saved']")
     write_test_data(lab, host, "later")
     assert ann.json("restore", "--yes", *options)["resumed"] is True
     assert read_test_data(lab, host) == "later fine ['later']"
@@ -310,9 +316,41 @@ def test_restore_on_the_surviving_host_survives_interruptions(
 
     options = (f"--host={survivor}", f"--from={tmp_path / 'copy'}")
     interrupt_restore(ann, survivor, BEFORE_COMMIT, *options)
-    interrupt_after_commit_and_resume(ann, lab, survivor, *options)
+    # The lost host's file was disposable, so the page has only the restored variable.
+    interrupt_after_commit_and_resume(ann, lab, survivor, *options, page="fine")
     ann.stead("host", "remove", "--forget", lost_host)
     assert ann.json("status")["problems"] == []
+
+
+def kill_after_new_step(process: Popen[str], seen: set[str]) -> bool:
+    """Kill a restore after a message that is not in `seen`, or return False if it has finished."""
+    assert process.stdout is not None
+    lines = []
+    for line in process.stdout:
+        lines.append(line)
+        # Ignore IDs and numbers, which differ between runs.
+        step = re.sub(r"[\W\d]|\b\w*\d\w*\b", "", line)
+        # A repetition after the last messages would be a new restore.
+        is_last = line.startswith(("updated the hosts", "done in", "http")) or "is kept in" in line
+        if step not in seen and not is_last and not line.startswith(NO_STEPS):
+            seen.add(step)
+            time.sleep(0.2 * (len(seen) % 3))
+            kill_command(process)
+            print(f"killed after: {line}", end="", flush=True)
+            return True
+    process.communicate()
+    assert process.returncode == 0, "".join(lines)
+    return False
+
+
+def await_one_of(lab: Lab, hosts: list[str], expected: list[str]) -> str:
+    """Wait until any of the hosts serves one of the expected texts, and return that text."""
+
+    def find_text() -> str:
+        texts = (read_test_data(lab, host) for host in hosts)
+        return next((text for text in texts if text in expected), "")
+
+    return until(f"a host serves one of {expected}", find_text, within_s=200, interval_s=1)
 
 
 def test_move_to_a_new_host_survives_an_interruption_after_each_step(ann: Laptop, lab: Lab) -> None:
@@ -324,89 +362,67 @@ def test_move_to_a_new_host_survives_an_interruption_after_each_step(ann: Laptop
     ann.commit()
     bob = ann.clone("bob")  # A fresh clone has no local state about the old host.
     # The file comes from the backup, while the database also gets the later commits.
-    expected = "saved fine ['current']"
+    unchanged, restored = "current glad ['current']", "saved fine ['current']"
+    later, expected = "later fine ['later']", [unchanged, restored]
     seen, outcomes = set[str](), list[str]()
-    while True:
-        process, lines = bob.start("restore", f"--host={new_host}", "--yes"), []
-        assert process.stdout is not None
-        for line in process.stdout:
-            lines.append(line)
-            # Ignore IDs and numbers, which differ between runs.
-            step = re.sub(r"[\W\d]|\b\w*\d\w*\b", "", line)
-            if step not in seen and not line.startswith(
-                (" ", "http", "error", "plan", "building", "results", "warning")
-            ):
-                seen.add(step)
-                time.sleep(0.2 * (len(seen) % 3))
-                break
-        else:
-            process.communicate()
-            assert process.returncode == 0, "".join(lines)
-            break
-        print(f"killed after: {lines[-1]}", end="", flush=True)
-        kill_command(process)
-        await_idle(lab, [old_host, new_host])
-        if (
-            # The host's record names a backup from the commit until the restore finishes.
-            '"restored_backup": ""'
-            not in (record := lab.run(new_host, "cat /hab/projects/greeter/record.json").stdout)
-            and record
-        ):
-            outcomes.append("committed")
-            await_test_data(lab, new_host, expected)
-            write_test_data(lab, new_host, "later")
-            expected = "later fine ['later']"
-        elif "committed" in outcomes:  # The restore finished before it was killed.
-            break
-        else:
-            outcomes.append("rolled back")
-            await_test_data(lab, old_host, "current glad ['current']")
-    # The kills must have hit several steps before the commit, and at least one after it.
-    assert outcomes.count("rolled back") >= 5
-    assert "committed" in outcomes
-    assert read_test_data(lab, new_host) == "later fine ['later']", (
+    while kill_after_new_step(bob.start("restore", f"--host={new_host}", "--yes"), seen):
+        outcomes.append(await_one_of(lab, [old_host, new_host], expected))
+        if outcomes[-1] == restored:
+            write_test_data(lab, old_host, "later")  # The move has yet to begin.
+            expected = [later]
+    # The kills must have hit steps before the commit, and several after it.
+    assert unchanged in outcomes
+    assert outcomes.count(later) >= 5
+    assert read_test_data(lab, new_host) == later, (
         "repeating the command keeps what was written after the commit"
     )
+    assert lab.run(old_host, "systemctl is-active stead").stdout == "inactive\n"
     assert bob.json("status")["problems"] == []
 
 
-def power_off_during_cutover(ann: Laptop, lab: Lab, host: str) -> None:
+def power_off_during_move(ann: Laptop, lab: Lab, host: str) -> None:
+    """Restore onto a new host, and switch that off as soon as the ring has given it the data."""
     with ann.start("restore", f"--host={host}", "--yes") as process:
         assert process.stdout is not None
-        read_until(process, BEFORE_COMMIT)
-        time.sleep(1)  # Let the host write some settings, which the rollback must revert.
+        read_until(process, "setting up the hosts")
+        read_until(process, "published revision")
         lab.power_off(host)
-        assert "roll back the restore automatically" in process.stdout.read()
+        print(process.stdout.read(), flush=True)
+    assert process.returncode != 0
 
 
 def test_the_old_host_resumes_if_the_new_one_fails_during_the_cutover(
     ann: Laptop, lab: Lab
 ) -> None:
+    """The data is restored on the old host, which serves it until the new one has taken over."""
     old_host, new_host = lab.boot(2)
     create_stateful_project(ann, "postgresql")
     ann.stead("up", f"--host={old_host}")
     write_test_data(lab, old_host, "saved")
     ann.stead("backup")
     write_test_data(lab, old_host, "current")
-    await_archive(lab, old_host)
+    project_file = (ann.folder / "stead.toml").read_text()
 
-    # The new host reboots at once.
-    power_off_during_cutover(ann, lab, new_host)
-    lab.power_on(new_host)
-    await_test_data(lab, old_host, "current fine ['current']", within_s=400)
-    await_idle(lab, [old_host, new_host])
-
-    # The new host stays off, so the old host rolls back alone.
-    power_off_during_cutover(ann, lab, new_host)
-    await_test_data(lab, old_host, "current fine ['current']", within_s=400)
+    # The new host stays off, so the project continues on the old one.
+    power_off_during_move(ann, lab, new_host)
+    # The file comes from the backup, while the database also gets the later commits.
+    await_test_data(lab, old_host, "saved fine ['current']", within_s=400)
+    assert (ann.folder / "stead.toml").read_text() == project_file
+    ann.stead("up", "--yes")
     ann.stead("set", "MOOD=later")
     lab.power_on(new_host)
-    await_idle(lab, [old_host, new_host])
+    lab.run(new_host, "stead sup status --wait 90")
     assert {"key": "MOOD", "value": "later"} in ann.json("set"), "the returning host reverted MOOD"
+    write_test_data(lab, old_host, "kept")
+    ann.stead("backup")
 
-    assert "revert the settings MOOD" in ann.stead("restore", f"--host={new_host}", "--yes")
-    # The file comes from the backup, while the database also gets the later commits.
-    assert read_test_data(lab, new_host) == "saved fine ['current']"
+    # The new host reboots at once, and the move continues.
+    power_off_during_move(ann, lab, new_host)
+    lab.power_on(new_host)
+    await_test_data(lab, new_host, "kept later ['kept']", within_s=400)
+    assert ann.json("restore", f"--host={new_host}", "--yes")["resumed"] is True
+    assert read_test_data(lab, new_host) == "kept later ['kept']"
+    assert ann.json("status")["problems"] == []
 
 
 def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop, lab: Lab) -> None:
@@ -418,9 +434,6 @@ def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop
     saved = read_test_data(lab, host)
 
     def delete_data(service: str, first_command: str = "true") -> None:
-        test = f"test -e /hab/projects/greeter/had-files-{service}"
-        if not uses_fleet_engine():  # That engine has noticed them since the backup.
-            until("the files are noticed", lambda: not lab.run(host, test).returncode, interval_s=1)
         lab.run_checked(host, f"{first_command}; find /hab/svc/{service}/data -mindepth 1 -delete")
 
     delete_data("greeter-postgresql", "stead svc stop greeter-postgresql")

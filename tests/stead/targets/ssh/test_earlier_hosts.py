@@ -66,7 +66,7 @@ def test_git_knows_the_hosts_that_the_same_ring_had(write, tmp_path):
 
 def test_this_machine_knows_its_last_hosts_until_they_are_purged(write):
     fleet = write("old")
-    earlier_hosts.record_hosts(fleet)
+    earlier_hosts.record_hosts(fleet, fleet.ssh_hosts)
     assert earlier_hosts.list_earlier_hosts(write("new")) == ["me@old"]
     assert earlier_hosts.list_earlier_hosts(fleet) == ["me@old"]  # It may have been reinstalled.
     assert earlier_hosts.list_earlier_hosts(write("new", environment="staging")) == []
