@@ -29,7 +29,11 @@ from stead.cli.project.backup_choice import Choice, choose_for_backup, find_back
 from stead.cli.project.backup_gathering import BackupGathering
 from stead.cli.project.backup_sets import list_regular
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
-from stead.cli.project.saved_variables import read_saved_variables, stage_saved_variables
+from stead.cli.project.saved_variables import (
+    read_saved_variables,
+    stage_saved_variables,
+    stage_server_settings,
+)
 from stead.cli.project.variable_store import VariableStore
 from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import FleetWithBackups
@@ -127,8 +131,9 @@ class DataRecovery:
             last_deployment.read(self._checkout).refuse_older_backups(points, self._state.fleet)
         saved = None
         if not keeps_variables:
-            saved = self._read_settings(fleet, points[application].backup_id)
+            saved = self._read_settings(fleet, application, points[application].backup_id)
             fleet = self._restore_settings(fleet, saved)
+        fleet = self._restore_server_settings(fleet, points)
         if saved is not None and not self._is_declared:
             fleet = self._replace_passwords(fleet, saved)
 
@@ -157,7 +162,8 @@ class DataRecovery:
             return written
         self._hosts = {application: self._choose_host(written, application)}
         fleet = self._read_backups(written)
-        return self._restore_settings(fleet, self._read_settings(fleet, backup_ids[application]))
+        saved = self._read_settings(fleet, application, backup_ids[application])
+        return self._restore_settings(fleet, saved)
 
     def _keeps_variables(self, moment: float | None) -> bool:
         """Return whether the newest variables are wanted, and a surviving ring still has them."""
@@ -316,13 +322,25 @@ class DataRecovery:
 
     # --- The variables
 
-    def _read_settings(self, fleet: FleetWithBackups, backup_id: str) -> SavedGroup:
-        name = self._project.service
-        if name in fleet.saved and fleet.saved[name].id == backup_id:
+    def _read_settings(self, fleet: FleetWithBackups, name: str, backup_id: str) -> SavedGroup:
+        """Return the settings in a backup. PostgreSQL's log has no ID, and gets the newest ones."""
+        if name in fleet.saved and backup_id in ("", fleet.saved[name].id):
             return fleet.saved[name].group
         source = self._build_source(fleet, name)
         request = ReadBackupSettings(service=name, backup_id=backup_id, source=source)
         return self._ring.send_to(self._hosts[name], request).group
+
+    def _restore_server_settings(
+        self, fleet: FleetWithBackups, points: Mapping[str, RestorePoint]
+    ) -> FleetWithBackups:
+        saved = {
+            name: self._read_settings(fleet, name, point.backup_id)
+            for name, point in points.items()
+            if name != self._project.service
+        }
+        hosts = place_services(self._target, fleet, self._state)
+        tables = stage_server_settings(self._checkout, self._ring, self._state, saved, hosts)
+        return replace(fleet, restored_variables=fleet.restored_variables | tables)
 
     def _replace_passwords(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
         """Give a new ring other database passwords than the lost hosts know, and name the rest."""

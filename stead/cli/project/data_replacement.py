@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -28,7 +29,7 @@ from stead.cli.project.backing_up import list_backed_up
 from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
-from stead.cli.project.saved_variables import stage_saved_variables
+from stead.cli.project.saved_variables import stage_saved_variables, stage_server_settings
 from stead.clones import get_deployer_name
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
@@ -103,7 +104,8 @@ class DataReplacement:
                 moment_text = describe_moment(application.point.at)
                 confirm_plan([f"restore the variables of {moment_text}"], yes=options.yes)
             table = stage_saved_variables(self._checkout, self._ring, self._state, contents.group)
-            prepared = replace(prepared, restored_variables={str(self._project.group): table})
+            tables = {str(self._project.group): table, **self._stage_server_settings(parts)}
+            prepared = replace(prepared, restored_variables=tables)
         elif not parts:
             raise NotFoundError(f"environment {self._origin.environment}", "has no data to restore")
         if has_files:
@@ -305,6 +307,16 @@ class DataReplacement:
         return RestorePart(
             host=host, request=replace(request, source=source), subject=name, point=point
         )
+
+    def _stage_server_settings(self, parts: Sequence[RestorePart]) -> dict[str, dict[str, Any]]:
+        """Return the settings of the servers that get a backup. PostgreSQL's log has none."""
+        saved = {
+            part.request.service: self._read_contents(part).group
+            for part in parts
+            if part.request.service != self._project.service and part.point.backup_id
+        }
+        hosts = {part.request.service: [part.host] for part in parts}
+        return stage_server_settings(self._checkout, self._ring, self._state, saved, hosts)
 
     def _read_contents(self, part: RestorePart) -> BackupContents:
         request = ReadBackupSettings(

@@ -1,11 +1,11 @@
-"""Take a project's variables and secrets from a backup of its application.
+"""Take a project's variables and secrets, and its servers' settings, from their backups.
 
 The keys that Stead derives from `stead.toml` are left out, because the deployment sets them again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from hart.config.secret_reference import RING, references
@@ -28,6 +28,33 @@ def stage_saved_variables(
     group, store = checkout.project.group, VariableStore(checkout, ring, state)
     present = without_keys(store.read_config(), state.get_group(group).file_keys)
     return store.stage(*read_saved_variables(saved, str(group), present))
+
+
+def stage_server_settings(
+    checkout: ProjectDirectory,
+    ring: Ring,
+    state: RingState,
+    saved: Mapping[str, SavedGroup],
+    hosts: Mapping[str, Collection[str]],
+) -> dict[str, dict[str, Any]]:
+    """Store the secrets that a user has set for the servers, and return their settings by group.
+
+    `saved` and `hosts` are by service. A project that is not declared yet gets the settings at once.
+    """
+    tables = {}
+    for name, settings in saved.items():
+        if not settings.config:  # The backup does not record them.
+            continue
+        group, store = (
+            f"{name}.default",
+            VariableStore(checkout, ring, state, hosts[name], server=name),
+        )
+        table = store.stage(*read_saved_variables(settings, group, {}))
+        if state.fleet.declaration.services:
+            tables[group] = table
+        elif table:
+            store.store_first(table)
+    return tables
 
 
 def read_saved_variables(

@@ -50,7 +50,10 @@ class Changes(Struct, frozen=True, kw_only=True):
 
 
 class VariableStore:
-    """The variables of one project. `first_readers` are its hosts, if it is not declared yet."""
+    """The variables of one project. `first_readers` are its hosts, if it is not declared yet.
+
+    With a `server`, they are the settings of that service, and `first_readers` are its next hosts.
+    """
 
     def __init__(
         self,
@@ -58,13 +61,18 @@ class VariableStore:
         ring: Ring,
         state: RingState,
         first_readers: Iterable[str] = (),
+        *,
+        server: str = "",
     ) -> None:
-        self._ring, self._state, self._group = ring, state, checkout.project.group
+        self._ring, self._state = ring, state
+        self._group = f"{server}.default" if server else checkout.project.group
         self._project = checkout.project
         self._author, self._facts = get_deployer_name(checkout.path), state.get_group(self._group)
         declaration, service = state.fleet.declaration, checkout.project.service
         self._is_declared = service in declaration.services
-        if self._is_declared:
+        if server:
+            self._readers = frozenset(first_readers)
+        elif self._is_declared:
             entitled = list_entitled_hosts([declaration], self._group)
             self._readers = entitled.intersection(state.members)
         elif self._facts.members or service in state.list_foreign_services():

@@ -43,7 +43,7 @@ from supervisor.fleet.core.data_reports import (
 )
 from supervisor.fleet.core.data_start_rules import Situation
 from supervisor.fleet.core.declaration import ConfigScope, DeclaredBackups
-from supervisor.fleet.core.owners import FLEET_FILE, name_application
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.project_variables import list_owned
 from supervisor.fleet.core.service_backup_record import collect_record
 from supervisor.fleet.data import checkpoints
@@ -430,8 +430,8 @@ class ServiceBackups:
         return hash16(encode(inputs)).hex()[:16]
 
     def _read_project_config(self, view: RingView, service: Service) -> str:
-        """Return the configuration of a project's application, or "" for any other service."""
-        if self._name != name_application(view.declaration.owner):
+        """Return the configuration of a project's service. That of a fleet's is in its file."""
+        if view.declaration.owner == FLEET_FILE:
             return ""
         document = self._host.group_configs.current(service.spec.service_group)
         return document.values_text if document is not None else ""

@@ -110,7 +110,7 @@ class SavedGroup(Struct, frozen=True, kw_only=True):
     release: str = ""
     alerts: dict[str, str] = {}  # The secrets of the ring's webhook.
     record: dict[str, Any] = {}  # What the fleet's declaration records about the service.
-    config: str = ""  # The TOML of a project's application, whose file lacks its variables.
+    config: str = ""  # The TOML of a project's service, whose file lacks its variables.
     file_keys: tuple[tuple[str, ...], ...] = ()  # The keys in it that are no variables.
 
 

@@ -17,6 +17,8 @@ OUTDATED = {"known": LATER, "held": FIRST_GENERATION, "is_empty": False}
 REPLICA = {"kind": "postgresql", "is_replicated": True, "has_several_hosts": True}
 CURRENT = {**HAD_DATA, "held": FIRST_GENERATION, "is_empty": False}
 EMPTIED = {**CURRENT, "is_empty": True, "has_same_directory": True, "has_had_files": True}
+FOREIGN = {**HAD_DATA, "held": LATER, "is_empty": False}
+CHOSEN = {"has_recovery_choice": True, "has_backups": True}
 SHARED = {"is_shared": True, "has_several_hosts": True, "has_backups": True}
 SWITCHING = Holder(member_id="a", name="a", is_switching=True)
 
@@ -55,6 +57,10 @@ CASES = {
         Verdict.LOST,
     ),
     "move back": ({**OUTDATED, "holders": (LEAVING,)}, Verdict.FETCH),
+    "move onto the data of another ring": ({**FOREIGN, "holders": (LEAVING,)}, Verdict.FETCH),
+    "recovery onto the data of another ring": ({**FOREIGN, **CHOSEN}, Verdict.RESTORE),
+    "recovery onto leftovers, new ring": ({**CURRENT, **CHOSEN, "known": None}, Verdict.RESTORE),
+    "recovery that current data has overtaken": ({**CURRENT, **CHOSEN}, Verdict.START),
     "moved on": ({**OUTDATED, "is_assigned": False}, Verdict.SUPERSEDED),
     "staged": ({**OUTDATED, "staged": "token"}, Verdict.SWITCH),
     "other staged copy": ({**OUTDATED, "staged": "other"}, Verdict.LOST),

@@ -440,3 +440,52 @@ def test_repeating_an_interrupted_restore_keeps_the_later_writes(project, monkey
     assert project.read_json("restore", "--yes")["resumed"]
     assert list_data(project.host, "shop") == {"1", "3"}
     assert not project.read_json("restore", "--yes")["resumed"]
+
+
+def test_a_repeated_restore_gets_the_same_backup_after_a_rollback(project):
+    project.up()
+    project.write("1")
+    project.back_up()
+    project.write("2")
+    project.release = BAD
+    project.run("restore", "--yes", code=FAILED)
+    project.fleet.wait(60)  # The host backs up the data that it has put back.
+
+    project.release = NEWER
+    project.run("restore", "--yes")
+
+    assert list_data(project.host, "shop") == {"1"}
+
+
+def test_an_unfinished_restore_is_not_mistaken_for_that_of_a_later_backup(project, monkeypatch):
+    project.up()
+    project.write("1")
+    project.back_up()
+    with monkeypatch.context() as patch:
+        patch.setattr(restoring, "revert_files", Mock(side_effect=UnavailableError("h1", "is off")))
+        project.run("restore", "--yes", code=UNAVAILABLE)
+    project.write("2")
+    project.back_up()
+
+    project.refuse("restore", "--yes", code=CONFLICT)
+
+
+@pytest.mark.usefixtures("token")
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_settings_of_a_server_return_with_its_data(project, environ, is_lost):
+    def configure(word):
+        project.run("config", "apply", f"{SERVER}.default", f"word={word}")
+        project.fleet.wait(30)
+
+    environ |= BACKUP_KEY
+    project.location = LOCATION
+    deploy_with_server(project)
+    configure("glad")
+    backup_id = project.back_up()
+    configure("sad")
+    if is_lost:
+        lose_server_host(project)
+
+    project.run("restore", backup_id, "--yes")
+
+    assert project.fleet.hosts[0 if is_lost else 1].serves(SERVER, word="glad")
