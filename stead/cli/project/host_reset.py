@@ -24,10 +24,14 @@ from stead.targets.ssh.setup_rules import HostSurvey
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.model.storage.project_paths import BACKUP_SUFFIXES, PROJECTS_DIR
 
-# The arguments are the project's origin and its application. The names of the former ring keys go
+# The arguments are the project's origin and its services. The names of the former ring keys go
 # last, because they tell a repeated command that the host has yet to be reset.
 FORGET_RING_SCRIPT: Final = f"""
-rm -f "{PROJECTS_DIR}/$2/record.json" /hab/cache/keys/"$1"-??????????????.pub || exit
+rm -f /hab/cache/keys/"$1"-??????????????.pub || exit
+shift
+for service; do
+    rm -rf --one-file-system "{PROJECTS_DIR}/$service/record.json" "/hab/scratch/$service" || exit
+done
 if cd /hab/sup/default 2>/dev/null; then
     rm -rf --one-file-system specs/* running/* changes/* leases/* jobs/* relays/* || exit
 fi
@@ -67,9 +71,9 @@ def needs_reset(
 
 def reset_host(project: Project, connections: Connections, entry: str) -> None:
     """Stop a host that has no other services than the project's, and take it out of its ring."""
-    host = connections.open_agent(entry)
+    host, services = connections.open_agent(entry), sorted(list_own_services(project))
     host.ssh.run(teardown.ERASE_RING_KEYS_SCRIPT)
     host.call(StopSupervisor())
-    host.ssh.run(teardown.DELETE_SECRETS_SCRIPT, *sorted(list_own_services(project)))
-    host.ssh.run(FORGET_RING_SCRIPT, project.name, project.service)
+    host.ssh.run(teardown.DELETE_SECRETS_SCRIPT, *services)
+    host.ssh.run(FORGET_RING_SCRIPT, project.name, *services)
     connections.close_agent(entry)  # It has the former member ID.

@@ -39,7 +39,7 @@ def stage_server_settings(
 ) -> dict[str, dict[str, Any]]:
     """Store the secrets that a user has set for the servers, and return their settings by group.
 
-    `saved` and `hosts` are by service. A project that is not declared yet gets the settings at once.
+    `saved` and `hosts` are by service. An undeclared project gets the settings at once.
     """
     tables = {}
     for name, settings in saved.items():

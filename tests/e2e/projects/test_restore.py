@@ -230,8 +230,7 @@ def test_failed_restore_leaves_hosts_and_project_file_unchanged(
     assert_unchanged()
 
     # The data that the failed restore has left on the new host does not replace the current data.
-    ann.stead("backup")
-    ann.stead("restore", f"--host={new_host}", "--yes")
+    ann.stead("up", f"--host={new_host}", "--leave-data", "--yes")
     assert read_test_data(lab, new_host) == "current glad ['current']"
 
 

@@ -479,7 +479,9 @@ def test_the_settings_of_a_server_return_with_its_data(project, environ, is_lost
 
     environ |= BACKUP_KEY
     project.location = LOCATION
-    deploy_with_server(project)
+    project.hosts = {"h1": ["web"], "h2": ["web", "db"]} if is_lost else {"h1": ["web", "db"]}
+    project.up()
+    project.write("1", SERVER, host=1 if is_lost else 0)
     configure("glad")
     backup_id = project.back_up()
     configure("sad")
@@ -488,4 +490,4 @@ def test_the_settings_of_a_server_return_with_its_data(project, environ, is_lost
 
     project.run("restore", backup_id, "--yes")
 
-    assert project.fleet.hosts[0 if is_lost else 1].serves(SERVER, word="glad")
+    assert project.host.serves(SERVER, word="glad")
