@@ -63,6 +63,12 @@ def list_available_keys(fleet: str, stack_key: str = "") -> list[str]:
     return list(dict.fromkeys(stored))
 
 
+def find_key(fleet: str, fingerprint: str, stack_key: str = "") -> str:
+    """Return the available key that has a fingerprint, or ""."""
+    keys = list_available_keys(fleet, stack_key)
+    return next((key for key in keys if compute_fingerprint(key) == fingerprint), "")
+
+
 def can_keep_new_key(fleet: FleetFile) -> bool:
     """Return whether a key that is generated now would last as long as the backups."""
     place = fleet.backups.place
@@ -94,6 +100,12 @@ def save_new_key(fleet: str, key: str) -> None:
     path = get_backup_keys_path(_name_key_file(fleet))
     reason = "" if is_of_project(fleet) else ", as no host has it"
     say(f"saved the backup key to {path}; keep a copy in a safe place{reason}")
+
+
+def advise_project_key(project: str) -> str:
+    """Return the advice for a fleet's operator, whose variable has the fleet's key."""
+    path = get_backup_keys_path(_name_key_file(project))
+    return f"copy backup-keys/{path.name} from a machine that has deployed the project to {path}"
 
 
 def advise_key(fleet: str) -> str:

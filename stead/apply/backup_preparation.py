@@ -273,20 +273,26 @@ class BackupPreparation:
                 warn("a dry run does not read the backups, because it authorizes no SFTP key")
                 return replace(fleet, provided_values=values | {ACCESS_SECRET: ""})
             values[ACCESS_SECRET] = self._obtain_access()
+        place, access = fleet.backups.place, values.get(ACCESS_SECRET, "")
+        locations = {
+            name: Location(place=place, key=values[name_key_secret(name)], access=access)
+            for name in services
+        }
         saved, unread = {}, []
-        for name in services:
-            location = Location(
-                place=fleet.backups.place,
-                key=values[name_key_secret(name)],
-                access=values.get(ACCESS_SECRET, ""),
-            )
+        for name, location in locations.items():
             if not (hosts := [reader] if reader else self._choose_hosts(name)):
                 unread.append(name)  # Reading them needs a host's control socket.
             elif backups := [
                 item for host in hosts if (item := self._inspect(name, location, host))
             ]:
                 saved[name] = max(backups, key=lambda backup: backup.at)
-        return replace(fleet, provided_values=values, saved=saved, unread_backups=tuple(unread))
+        return replace(
+            fleet,
+            provided_values=values,
+            locations=locations,
+            saved=saved,
+            unread_backups=tuple(unread),
+        )
 
     def _obtain_access(self) -> str:
         if self._stack is not None and self._stack.uses_instance_roles:

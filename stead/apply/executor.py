@@ -22,7 +22,7 @@ from stead.apply.final_checks import await_operators, check_requirements, check_
 from stead.apply.group_validation import stage_configs
 from stead.apply.options import ApplyOptions
 from stead.apply.progress_log import ProgressLog
-from stead.apply.project_backups import end_project_backups
+from stead.apply.project_backups import run_backup_step
 from stead.apply.restoring import run_restore
 from stead.apply.revision_wait import await_revision
 from stead.apply.secret_requests import SecretRunner
@@ -78,9 +78,9 @@ class Executor:
             self._target.logins.run(step)
         elif isinstance(step, plan_steps.PublishRevision):
             self._publish(step)
-        elif isinstance(step, plan_steps.EndProjectBackups):
+        elif isinstance(step, plan_steps.BackupStep):
             with self._log.running(*step.lines):
-                end_project_backups(self._ring, step)
+                run_backup_step(self._ring, step)
         elif isinstance(step, CheckStep):
             self._check(step)
         elif isinstance(step, plan_steps.DeleteOldBuilds):

@@ -7,11 +7,13 @@ from stead.apply.confirmation import confirm_if_needed
 from stead.apply.file_validation import review_file
 from stead.apply.line_format import show_plan_lines
 from stead.apply.options import ApplyOptions
+from stead.apply.project_backup_key import keep_key
 from stead.apply.ring import Ring
 from stead.apply.service_adoption import ADOPTION_WAIT_S, read_specs
 from stead.apply.target import Target
 from stead.files.fleet_file import FleetFile
-from stead.plan import owner_change
+from stead.missing_lines import refuse_missing_lines
+from stead.plan import former_backups, owner_change
 from stead.plan.lines import PlanLine
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.proxy_sharing import list_proxy_hosts
@@ -23,13 +25,15 @@ def take_over_project(
     target: Target, fleet: FleetFile, options: ApplyOptions, owner: str
 ) -> PlanLine:
     """Check the file, and change the owner after confirmation, unless this is a dry run."""
-    project = Ring(target.ring.client, owner).fetch_state()
+    project_ring = Ring(target.ring.client, owner)
+    project = project_ring.fetch_state()
     owner_change.require_settled(project)
     proxy_spec = _read_proxy_spec(target.ring, project)
     declaration = owner_change.build_declaration(
         fleet, project, target.setup.member_ids, proxy_spec
     )
     predicted = owner_change.predict_state(project, declaration)
+    refuse_missing_lines(fleet.source, former_backups.find_missing_lines(fleet, predicted))
     review_file(fleet, predicted, target.setup, is_rollback=False)
     line = owner_change.describe_change(project)
     if options.dry_run:
@@ -39,6 +43,7 @@ def take_over_project(
     if not options.as_json:
         show_plan_lines([line])
     confirm_if_needed([line], options)
+    keep_key(project_ring, project)  # The hosts give it only to a project.
     checkouts = (item.checkout for item in reversed(project.fleet.history) if item.checkout)
     request = PublishFleet(
         declaration=declaration,

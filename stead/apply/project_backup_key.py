@@ -21,9 +21,7 @@ from supervisor.model.backups.tasks import Location
 
 def find_available_key(state: RingState) -> str:
     """Return the key that the ring uses if this machine has it, or else ""."""
-    fingerprint = state.fleet.declaration.backups.key_name
-    keys = backup_keys.list_available_keys(state.backup_name)
-    return next((key for key in keys if backup_keys.compute_fingerprint(key) == fingerprint), "")
+    return backup_keys.find_key(state.backup_name, state.fleet.declaration.backups.key_name)
 
 
 def keep_key(ring: Ring, state: RingState) -> str:

@@ -1,17 +1,17 @@
 """Read the projects that a fleet file takes over, and end their backups.
 
-plan/project_handover.py has the rules.
+plan/project_handover.py and plan/former_backups.py have the rules.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from stead.apply.ring import Ring
 from stead.files.fleet_file import FleetFile
-from stead.plan.plan_steps import EndProjectBackups
+from stead.plan.plan_steps import BackupStep, EndProjectBackups, TryBackupLocation
 from stead.plan.project_handover import list_project_hosts
 from stead.plan.ring_state import RingState
 from steadlib.errors import ErrorCode, SteadError, UnavailableError
@@ -19,7 +19,7 @@ from steadlib.listing import summarize_names
 from steadlib.polling import poll_until
 from steadlib.version_check import build_too_old_error
 from supervisor.fleet.core.data_reports import DataStatus
-from supervisor.fleet.data.messages import BackUpService
+from supervisor.fleet.data.messages import BackUpElsewhere, BackUpService
 from supervisor.fleet.messages import GetFleet
 from supervisor.fleet.planning_messages import InspectProjects, ProjectFacts
 from supervisor.model.messages.service import UnloadService
@@ -63,10 +63,17 @@ def await_adopted_data(
     raise UnavailableError(subject, "is not reported by its host yet", next="repeat the command")
 
 
+def run_backup_step(ring: Ring, step: BackupStep) -> None:
+    if isinstance(step, TryBackupLocation):
+        try_backup_location(ring, step)
+    else:
+        end_project_backups(ring, step)
+
+
 def end_project_backups(ring: Ring, step: EndProjectBackups) -> None:
     """Make and test the fleet's backups, and only then unload the project's job and archiver."""
     try:
-        for status in _await_backup_hosts(ring, step):
+        for status in _await_backup_hosts(ring, step.services, step.services_with_files):
             for member_id in status.separate_hosts or [status.backup_host]:
                 ring.send_to(member_id, BackUpService(service=status.service, test=True))
     except SteadError as error:
@@ -77,15 +84,30 @@ def end_project_backups(ring: Ring, step: EndProjectBackups) -> None:
             ring.send_to(member_id, UnloadService(name=name))
 
 
-def _await_backup_hosts(ring: Ring, step: EndProjectBackups) -> list[DataStatus]:
+def try_backup_location(ring: Ring, step: TryBackupLocation) -> None:
+    """Make and test a backup of each service at the fleet's own location."""
+    try:
+        for status in _await_backup_hosts(ring, step.locations, step.services_with_files):
+            name = status.service
+            for member_id in status.separate_hosts or [status.backup_host]:
+                ring.send_to(
+                    member_id, BackUpElsewhere(service=name, location=step.locations[name])
+                )
+    except SteadError as error:
+        error.cause += "; the project's backups continue, and the file is not applied yet"
+        error.next = "; ".join(filter(None, [error.next, "then apply the file again"]))
+        raise
+
+
+def _await_backup_hosts(
+    ring: Ring, services: Collection[str], services_with_files: Collection[str]
+) -> list[DataStatus]:
     """Return the status of each service that needs a backup, once a host is responsible for it."""
     waiting: set[str] = set()
     for _ in poll_until(time.monotonic() + DETECTION_WAIT_S, POLL_S):
-        statuses = [item for item in ring.send(GetFleet()).data if item.service in step.services]
+        statuses = [item for item in ring.send(GetFleet()).data if item.service in services]
         waiting = {item.service for item in statuses if not item.backup_host}
-        waiting |= set(step.services_with_files) - {
-            item.service for item in statuses if item.has_data
-        }
+        waiting |= set(services_with_files) - {item.service for item in statuses if item.has_data}
         if not waiting:
             return statuses
     subject = summarize_names(sorted(waiting))

@@ -20,7 +20,7 @@ from steadlib.messages import from_plain
 from supervisor.fleet.core.declaration import DeclaredBackups, ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.service_backup_record import ServiceRecord
-from supervisor.model.backups.tasks import NewestBackup
+from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 
 
@@ -31,6 +31,8 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
     implied_secrets: tuple[str, ...] = ()  # The names of the secrets that no [secret] table has.
     # The values of the secrets for backups, by name.
     provided_values: dict[str, str] = field(default_factory=dict)
+    # By service, if this command provides its key.
+    locations: dict[str, Location] = field(default_factory=dict)
     # By service, if the ring may have lost something of it.
     saved: dict[str, NewestBackup] = field(default_factory=dict)
     unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.

@@ -91,6 +91,7 @@ def build_declaration(
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=list_former_hosts(layout, state),
         former_projects=previous.former_projects,
+        project_backups=previous.project_backups,
         unstopped_hosts=previous.unstopped_hosts if unstopped is None else unstopped,
     )
 

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.files.backup_and_data_settings import format_location
+from stead.plan.former_backups import find_former_backups
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import list_unlisted_ids, place_services
 from stead.plan.ring_state import RingState
@@ -37,6 +38,7 @@ class LostBackups(Struct, frozen=True, kw_only=True):
     hosts: tuple[str, ...]
     is_listed: bool
     can_be_copied: bool
+    is_of_former_project: bool = False
 
     @property
     def advice(self) -> str:
@@ -49,9 +51,10 @@ class LostBackups(Struct, frozen=True, kw_only=True):
         hosts = summarize_names(self.hosts)
         if self.place == HOST_PLACE:
             return f"those on {hosts} can no longer be restored"
+        subject = "those of the former project" if self.is_of_former_project else "those"
         return (
-            f"those in {format_location(self.place)} on {hosts} can no longer be restored, unless "
-            "that is a network file system"
+            f"{subject} in {format_location(self.place)} on {hosts} can no longer be restored, "
+            "unless that is a network file system"
         )
 
 
@@ -79,6 +82,10 @@ def list_lost_backups(state: RingState, leaving_ids: Collection[str]) -> list[Lo
     if backups.place and is_on_hosts(backups.place):
         places.append(backups.place)
     copyable = {item.service for item in state.fleet.data if item.place in places}
+    former = find_former_backups(state.fleet.declaration)
+    former_place = former.place if former is not None and is_on_hosts(former.place) else ""
+    if former_place:
+        places.append(former_place)
     lost = []
     for service, names in sorted(_list_backup_names(state).items()):
         for place in places:
@@ -97,6 +104,7 @@ def list_lost_backups(state: RingState, leaving_ids: Collection[str]) -> list[Lo
                 hosts=state.name_members(names_by_host),
                 is_listed=is_listed,
                 can_be_copied=is_listed and service in copyable,
+                is_of_former_project=place == former_place,
             )
             lost.append(item)
     return lost

@@ -65,6 +65,7 @@ def build_declaration(
         declaration,
         owner=FLEET_FILE,
         former_projects=(project.owner,),
+        project_backups=declaration.backups,
         selector=name_selector(fleet),
         services=services,
         hosts={keys.get(host.member_id, key): host for key, host in declaration.hosts.items()},

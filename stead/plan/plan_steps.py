@@ -21,6 +21,7 @@ from supervisor.certificates.messages import ChangeCertificateHosts
 from supervisor.fleet.core.apply_outcome import Finding
 from supervisor.fleet.core.declaration import Declaration
 from supervisor.fleet.messages import GroupRequest
+from supervisor.model.backups.tasks import Location
 from supervisor.model.lock.operator_list import OperatorList
 
 # --- Before the revision
@@ -106,6 +107,14 @@ class RestoreGroupFiles(Struct, frozen=True, kw_only=True):
     documents: dict[str, str]  # The descriptions of the certificates, also in Base64.
     readers: list[str]
     stamp: float
+
+
+class TryBackupLocation(Struct, frozen=True, kw_only=True):
+    """Back up the services at the location that the revision declares, and test those backups."""
+
+    lines: tuple[PlanLine]
+    locations: dict[str, Location]  # By service.
+    services_with_files: tuple[str, ...]
 
 
 class LinkHosts(Struct, frozen=True, kw_only=True):
@@ -256,6 +265,7 @@ CertificateStep = (
     DiscardCertificates | ShareCertificate | SetCertificateAuthority | StageCertificateAuthority
 )
 LoginStep = LinkHosts | UnlinkHosts | ReportBrokenLink | CopyRingKeyToCloud | ExpelHosts
+BackupStep = TryBackupLocation | EndProjectBackups
 PreliminaryStep = TakeOverServices | ChangeOperators | CopySiteRules
 ShownStep = (
     PreliminaryStep
@@ -265,7 +275,7 @@ ShownStep = (
     | ChangeProxySettings
     | LoginStep
     | PublishRevision
-    | EndProjectBackups
+    | BackupStep
 )
 CheckStep = (
     AwaitHosts

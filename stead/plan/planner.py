@@ -30,6 +30,7 @@ from stead.plan.electors import ElectorPlan, plan_electors
 from stead.plan.files_from_backup import plan_restorations
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.fleet_setting_changes import plan_settings
+from stead.plan.former_backups import plan_trial
 from stead.plan.group_changes import GroupPlan, add_rounds, plan_groups, update_at_once
 from stead.plan.host_changes import list_host_findings, plan_hosts, suggest_members
 from stead.plan.host_setup import HostSetup
@@ -106,6 +107,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     fleet, state, new, verdicts = inputs.fleet, inputs.state, inputs.declaration, inputs.verdicts
     secrets = plan_secrets(inputs.secrets)
     preparations = [*_plan_stored_secrets(secrets), *_plan_certificates_and_files(inputs)]
+    preparations += plan_trial(fleet, state)
     first_rules, last_rules = plan_proxy_settings(fleet, state)
     preparations += first_rules
     configs = {name: verdict.config for name, verdict in verdicts.items()}

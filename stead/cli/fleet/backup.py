@@ -13,6 +13,7 @@ from typing import Final
 
 import click
 from msgspec import Struct
+from msgspec.structs import replace
 
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup_copies import (
@@ -29,7 +30,9 @@ from stead.cli.fleet.backup_stores import (
     Search,
     Store,
     StoreFinder,
+    choose_catalog,
     choose_reader,
+    estimate_times,
     find_fleet_key,
     limit_catalog,
     list_names,
@@ -39,6 +42,7 @@ from stead.files.backup_and_data_settings import is_of_project, name_directory
 from stead.files.destination import read_fleet
 from stead.files.fleet_file import LOCAL_RING
 from stead.plan import placement
+from stead.plan.former_backups import find_former_backups
 from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from steadlib.cli import declare
@@ -190,7 +194,8 @@ def merge_catalogs(catalogs: Sequence[Catalog]) -> Catalog:
     by_id = {row.id: row for row in rows}
     # Hosts that read one archive see it end at different moments.
     ends = dict(sorted(item for catalog in catalogs for item in catalog.log_ranges))
-    backups = sorted(by_id.values(), key=lambda row: row.at)
+    times = {key: at for catalog in catalogs for key, at in estimate_times(catalog).items()}
+    backups = sorted(by_id.values(), key=lambda row: (times[row.id], row.at))
     return Catalog(backups=backups, log_ranges=list(ends.items()))
 
 
@@ -325,7 +330,14 @@ def copy_backups(ring: Ring, state: RingState, service: str, directory: Path) ->
             copy_combined_backups(ring, state, service, directory)
         except SteadError as error:
             errors.append(error)
-    for store in search.stores:
+    former = find_former_backups(state.fleet.declaration)
+    of_project = [item for item in search.stores if former and item.source.place == former.place]
+    if former is not None and is_on_hosts(former.place):
+        try:
+            copy_former_backups(state, of_project, former.backup_name, directory)
+        except SteadError as error:
+            errors.append(error)
+    for store in (item for item in search.stores if item not in of_project):
         is_copied = store.host in paths and store.source.service == service
         is_copied = is_copied or is_only_copy(state, store)
         if is_on_hosts(store.source.place) and not is_copied:
@@ -344,6 +356,21 @@ def copy_combined_backups(ring: Ring, state: RingState, service: str, directory:
     catalog = fetch_catalog(ring, state, service, host)
     store = Store(ring=ring, host=host, source=source, catalog=catalog)
     download_combined_copy(store, state.backup_name, find_fleet_key(ring, state), directory)
+
+
+def copy_former_backups(
+    state: RingState, stores: Sequence[Store], project: str, directory: Path
+) -> None:
+    """Copy the backups of the project that a fleet has taken over, as its own command has done."""
+    for service in sorted({store.source.service for store in stores}):
+        candidates = [store for store in stores if store.source.service == service]
+        store = candidates[choose_catalog([item.catalog for item in candidates], "", None) or 0]
+        require_export(store.ring, state.members[store.host], service)
+        if store.repository_id:
+            origin = CopyOrigin(fleet=project, service=service)
+            whole = replace(store.source, since=0.0, until=0.0)
+            download_copy(store.ring, store.host, origin, directory / project / service, whole)
+        download_combined_copy(store, project, store.source.key, directory)
 
 
 def is_only_copy(state: RingState, store: Store) -> bool:

@@ -9,6 +9,8 @@ backups to their own disk or to a directory.
 
 A host has the key only for its own services. For any other store at `backup-to`, the command
 derives the key of that one service from the fleet's backup key.
+
+A fleet that has taken over a project also has that project's stores, with the project's key.
 """
 
 from __future__ import annotations
@@ -24,17 +26,20 @@ from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.hosts.backup_access import read_bucket_credentials
 from stead.plan import placement
+from stead.plan.former_backups import find_former_backups
 from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.client import SshClient
+from steadlib.cli.console import say
 from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
+from supervisor.base import clock
 from supervisor.base.control.messages import Request
 from supervisor.fleet.core.declaration import DeclaredData, FormerName
 from supervisor.fleet.data.messages import ListServiceBackups
 from supervisor.fleet.data.source_messages import ListSource, SourceContents
 from supervisor.model.backups.backup_location import BackupPlace
-from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.backup_state import HOST_PLACE, is_in_future
 from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.tasks import Access, BackupSource, Catalog
 
@@ -77,11 +82,25 @@ def _rank(catalog: Catalog, backup_id: str, at: float | None) -> tuple[float, fl
             return 1, 0
         dumps = (row for row in rows if catalog.log_ranges or not row.needs_log)
         return max(((0, row.at) for row in dumps if row.at <= at), default=None)
-    newest = max(((row.generation, row.at) for row in rows), default=None)
+    times = estimate_times(catalog)
+    newest = max(((row.generation, times[row.id]) for row in rows), default=None)
     if catalog.log_ranges and (at == inf or newest is None):
         generation, saved_at = newest or (0, 0)
         return generation, max(saved_at, catalog.log_ranges[-1][1])
     return newest
+
+
+def estimate_times(catalog: Catalog) -> dict[str, float]:
+    """Return each backup's time by its ID. One that is dated in the future gets the previous one's.
+
+    A catalog is in the order in which its backups were made, whatever the host's clock has said.
+    """
+    times, previous_s, now_s = {}, 0.0, clock.wall()
+    for row in catalog.backups:
+        if not is_in_future(row.at, now_s):
+            previous_s = row.at
+        times[row.id] = previous_s
+    return times
 
 
 def list_names(state: RingState, service: str) -> list[FormerName]:
@@ -107,17 +126,10 @@ def limit_catalog(catalog: Catalog, name: FormerName) -> Catalog:
 
 def find_fleet_key(ring: Ring, state: RingState) -> str:
     """Return the fleet's backup key, or "" if the operator does not have it here."""
-
-    def select(stack_key: str) -> str:
-        keys = backup_keys.list_available_keys(state.backup_name, stack_key)
-        fingerprint = state.fleet.declaration.backups.key_name
-        return next(
-            (key for key in keys if backup_keys.compute_fingerprint(key) == fingerprint), ""
-        )
-
-    if (key := select("")) or not isinstance(ring.client, SshClient):
+    name, fingerprint = state.backup_name, state.fleet.declaration.backups.key_name
+    if (key := backup_keys.find_key(name, fingerprint)) or not isinstance(ring.client, SshClient):
         return key
-    return select(ring.client.find_stack_key())
+    return backup_keys.find_key(name, fingerprint, ring.client.find_stack_key())
 
 
 def read_source(ring: Ring, host: str, source: BackupSource) -> SourceContents:
@@ -165,7 +177,20 @@ class StoreFinder:
             is_declared = name.name in self._state.fleet.declaration.services
             if place and (name.name in self._backups.services or not is_declared or index):
                 self._search_location(_build_source(name, place), skipped)
+            self._search_former_project(name)
         return self._search
+
+    def _search_former_project(self, name: FormerName) -> None:
+        former = find_former_backups(self._state.fleet.declaration)
+        if former is None or name.name not in former.services:
+            return
+        if key := backup_keys.find_key(former.backup_name, former.key_name):
+            self._search_location(replace(_build_source(name, former.place), key=key), ())
+        else:  # They never expire, so an error would make every later listing fail.
+            say(
+                f"the project's earlier backups of {name.name} are left out, because this machine "
+                f"lacks their key; {backup_keys.advise_project_key(former.backup_name)}"
+            )
 
     def _search_location(self, source: BackupSource, skipped: Collection[str]) -> None:
         if not is_on_hosts(source.place):
@@ -236,7 +261,7 @@ class StoreFinder:
                 return
             is_unread = bool(contents.repository_id) and contents.catalog == Catalog()
             if contents.needs_key or (is_unread and host == self._reader):
-                source = replace(source, key=self._derive_key(source.service))
+                source = replace(source, key=source.key or self._derive_key(source.service))
                 source = self._add_access(source, host)
                 contents = read_source(self._ring, host, source)
         except SteadError as error:

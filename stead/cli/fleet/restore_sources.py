@@ -49,10 +49,11 @@ from stead.cli.fleet.backup_stores import (
     read_operator_access,
 )
 from stead.cli.fleet.restoring_host import RestoringHost
-from stead.files.backup_and_data_settings import format_location
+from stead.files.backup_and_data_settings import format_location, name_backups
 from stead.files.destination import read_fleet
 from stead.files.env_option import Selector
 from stead.files.fleet_file import LOCAL_RING, FleetFile
+from stead.plan.former_backups import find_former_backups
 from stead.plan.host_backups import find_writers
 from stead.plan.ring_state import RingState
 from steadlib.errors import (
@@ -289,7 +290,8 @@ class _Sources:
             return None
         if has_separate_data(state, wish.service) and not wish.backup_id:
             return None
-        if len(names) == 1 and not (is_on_hosts(status.place) and len(state.members) > 1):
+        has_past = len(names) > 1 or find_former_backups(state.fleet.declaration) is not None
+        if not (has_past or (is_on_hosts(status.place) and len(state.members) > 1)):
             return None
         catalogs = fetch_catalogs(ring, state, wish.service, first_host=wish.host)
         source = BackupSource(service=wish.service, place=status.place, since=since)
@@ -460,9 +462,11 @@ class _Sources:
                 candidates = omit_other_services(other, candidates)
             names = list(map(FormerName, candidates))
         with translate_os_errors(directory):
-            copies = find_copies(directory, fleet, names)
+            former = self._find_former_copies(directory, names) if other is None else []
+            copies = [copy for copy in find_copies(directory, fleet, names) if copy not in former]
             for copy in copies:
                 require_origin(copy, fleet, names)
+            copies += former
             copy = choose_copy(copies, self._wish, directory)
         keys = copy.list_keys(find_fleet_key(self._ring, self._state))
         source = BackupSource(
@@ -474,6 +478,18 @@ class _Sources:
             label=f"a copy of {copy.origin.fleet}",
         )
         return self._host.read(source, keys).source
+
+    def _find_former_copies(self, directory: Path, names: Sequence[FormerName]) -> list[LocalCopy]:
+        """Return the copies that were made of the project which this fleet has taken over."""
+        projects = [
+            name_backups("", name) for name in self._state.fleet.declaration.former_projects
+        ]
+        return [
+            copy
+            for project in projects
+            for copy in find_copies(directory, project, names)
+            if copy.origin.fleet == project and copy.origin.service in (name.name for name in names)
+        ]
 
     def _deliver(self, store: Store, label: str, *, is_copy: bool) -> BackupSource:
         wish, source = self._wish, replace(store.source, label=label, is_copy=is_copy)

@@ -70,7 +70,7 @@ DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
     "--copy-to",
     type=DIRECTORY_TYPE,
     metavar="DIR",
-    help="Afterwards, download all backups, encrypted, to DIR/SERVICE on this machine.",
+    help="Afterwards, download all backups, encrypted, to DIR/NAME.project on this machine.",
 )
 @click.option(
     "--from",

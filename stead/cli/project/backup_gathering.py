@@ -1,14 +1,15 @@
 """Bring a project's backups to the host that is going to have its data.
 
 This is only needed for a directory, of which each host has its own. A *store* is a service's
-repository in that directory on one host, such as the former data host or the copy host.
+repository in that directory on one host, such as the former data host or the copy host. The
+*combined* backups, which Stead 0.5.0 has made of all services, are one more repository.
 """
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.placement import list_pinned
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
+from steadlib.errors import DeniedError
 from steadlib.files import translate_os_errors
 from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.fleet.data.source_messages import AdoptTransfer, ExportRepository
@@ -53,13 +55,32 @@ class BackupGathering:
         hosts = list_pinned(state.fleet.declaration).union(new_hosts)
         self._hosts = sorted(filter(state.is_reachable, hosts)) if is_on_hosts(self._place) else []
         self._stores: dict[str, list[Store]] = {}
+        self._combined_source = BackupSource(
+            service=name_combined_repository(self._backup_name), place=format_location(self._place)
+        )
+
+    def _open(self, host: str) -> RestoringHost:
+        return RestoringHost(self._ring, host, self._cleanup)
+
+    def _find_combined(self) -> dict[str, Store]:
+        """Return the combined backups by host."""
+        stores, keys = {}, backup_keys.list_available_keys(self._backup_name)
+        for host in self._hosts:
+            if keys and self._open(host).identify(self._combined_source):
+                with suppress(DeniedError):  # They are those of a namesake.
+                    stores[host] = self._open(host).read(self._combined_source, keys)
+        return stores
 
     def _find_stores(self, service: str) -> list[Store]:
+        """Return a service's stores. Their catalogs include its part of the combined backups."""
         if service not in self._stores:
             source = BackupSource(service=service, place=self._place)
             keys = backup_keys.list_available_keys(self._backup_name)
-            hosts = (RestoringHost(self._ring, host, self._cleanup) for host in self._hosts)
-            stores = [host.read(source, keys) for host in hosts if keys and host.identify(source)]
+            stores = [
+                host.read(source, keys)
+                for host in map(self._open, self._hosts)
+                if keys and (host.identify(source) or host.identify(self._combined_source))
+            ]
             self._stores[service] = [store for store in stores if store.catalog != Catalog()]
         return self._stores[service]
 
@@ -68,26 +89,41 @@ class BackupGathering:
 
     def bring(self, service: str, host: str, choice: Choice) -> None:
         """Give a host the store that is best for a choice, unless it has that one."""
+        self.bring_combined([host])
         stores = sorted(self._find_stores(service), key=lambda store: store.host != host)
         catalogs = [store.catalog for store in stores]
         index = choose_catalog(catalogs, choice.backup_id, choice.at)
         if index is None:  # The host explains what the newest store has instead.
             index = choose_catalog(catalogs, "", LATEST)
         if index is not None and stores[index].host != host:
-            self._transfer(stores[index], host)
+            self._transfer(stores[index], host, with_log=bool(catalogs[index].log_ranges))
 
-    def _transfer(self, store: Store, host: str) -> None:
+    def bring_combined(self, hosts: Iterable[str]) -> None:
+        """Give these hosts the combined backups that they lack."""
+        stores = self._find_combined()
+        for host in sorted(set(hosts).intersection(self._hosts)):
+            own = stores[host].catalog if host in stores else Catalog()
+            known_ids, has_log = {row.id for row in own.backups}, bool(own.log_ranges)
+            for store in stores.values():
+                backup_ids = {row.id for row in store.catalog.backups}
+                needs_log = bool(store.catalog.log_ranges) and not has_log
+                if needs_log or not backup_ids <= known_ids:
+                    self._transfer(store, host, with_log=needs_log)
+                    known_ids |= backup_ids
+                    has_log = has_log or needs_log
+
+    def _transfer(self, store: Store, host: str, *, with_log: bool) -> None:
         source, (former,) = store.source, self._state.name_members([store.host])
         say(f"copying the backups of {source.service} from {former} through this machine")
         with tempfile.TemporaryDirectory(prefix="stead-") as name, translate_os_errors(Path(name)):
             directory = Path(name)
             request = ExportRepository(service=source.service, source=source)
             download(self._ring, store.host, request, directory / TRANSFERRED_REPOSITORY)
-            if store.catalog.log_ranges:
+            if with_log:
                 request = ExportRepository(service=source.service, source=source, is_log=True)
                 target = directory / (TRANSFERRED_REPOSITORY + LOG_SUFFIX)
                 download(self._ring, store.host, request, target)
-            transfer = RestoringHost(self._ring, host, self._cleanup).receive_directory(directory)
+            transfer = self._open(host).receive_directory(directory)
         self._adopt(source, host, transfer)
 
     def upload(self, copy: LocalCopy, host: str) -> None:
@@ -97,13 +133,12 @@ class BackupGathering:
         present = {row.id for store in own for row in store.catalog.backups}
         if present and present.issuperset(row.id for row in copy.read_catalog().backups):
             return
-        receiver = RestoringHost(self._ring, host, self._cleanup)
+        receiver = self._open(host)
         transfer = receiver.receive_repository(copy.path)
         store = receiver.read(BackupSource(service=service, transfer=transfer), keys)
         target = replace(store.source, place=self._place)
         if copy.is_combined:
-            name = name_combined_repository(self._backup_name)
-            target = replace(target, service=name, place=format_location(self._place))
+            target = replace(self._combined_source, key=store.source.key)
         self._adopt(target, host, transfer)
 
     def _adopt(self, target: BackupSource, host: str, transfer: str) -> None:
@@ -111,4 +146,4 @@ class BackupGathering:
             transfer=transfer, service=target.service, place=target.place, key=target.key
         )
         self._ring.send_to(host, request)
-        self._stores.pop(target.service, None)
+        self._stores.clear()

@@ -56,8 +56,8 @@ def list_sets(application: str, catalogs: Mapping[str, Catalog]) -> list[BackupR
         _combine(row, list(filter(None, (find_companion(row, catalog) for catalog in servers))))
         for row in list_regular(catalogs.get(application, Catalog()))
     ]
-    rows = rows or [row for catalog in servers for row in list_regular(catalog)]
-    return sorted(rows, key=lambda row: row.at)
+    of_servers = (row for catalog in servers for row in list_regular(catalog))
+    return rows or sorted(of_servers, key=lambda row: row.at)
 
 
 def _combine(row: BackupRow, companions: Sequence[BackupRow]) -> BackupRow:

@@ -16,7 +16,7 @@ from stead.hosts.login import Login
 from stead.plan.ring_state import RingState
 from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.connections import Connections
-from steadlib.errors import ConflictError, NotFoundError
+from steadlib.errors import ConflictError, NotFoundError, SteadError
 from steadlib.listing import summarize_names
 
 
@@ -44,6 +44,42 @@ def refuse_split_data(project: Project, connections: Connections, state: RingSta
         )
     cause = describe_split(paths, len(project.hosts))
     raise ConflictError(project.service, cause, next=f"use one host; or {remedy}")
+
+
+def refuse_reverted_data(project: Project, connections: Connections, state: RingState) -> None:
+    """Raise ConflictError if a data host is a new member, and another host has a copy of its data.
+
+    A host whose disk returns to a snapshot joins as a new member. A deployment would continue with
+    its outdated data, which would then become the newest backup.
+    """
+    declared = state.fleet.declaration.hosts
+    for entry in filter(declared.__contains__, connections.usable):
+        former_id = declared[entry].member_id
+        names = list_sole_data(state, former_id, [former_id])
+        if not names or state.is_reachable(former_id):
+            continue
+        keepers = {
+            member_id
+            for status in state.fleet.data
+            for member_id, copy in status.copies.items()
+            if status.service in names and copy.saved and state.is_reachable(member_id)
+        }
+        if not keepers or read_member_id(connections, entry) == former_id:
+            continue
+        others = sorted(declared, key=lambda key: declared[key].member_id not in keepers)
+        options = "".join(f" --host {Login.parse(key)}" for key in others if key != entry)
+        raise ConflictError(
+            str(Login.parse(entry)),
+            f"has a new identity, so its data of {summarize_names(names)} may be outdated or gone",
+            next=f"remove it from DNS, and run: {project.format_command('restore')}{options}",
+        )
+
+
+def read_member_id(connections: Connections, entry: str) -> str:
+    try:
+        return connections.open_member(entry).member_id
+    except SteadError:
+        return ""
 
 
 def refuse_data_loss(

@@ -64,6 +64,16 @@ def _with_hosts(checkout: ProjectDirectory, hosts: tuple[Login, ...]) -> Project
     return replace(checkout, project=project, is_changed=False)
 
 
+def bring_combined_backups(target: Target, fleet: FleetFile, state: RingState) -> None:
+    """Give the services' hosts the backups of Stead 0.5.0, which no copy host follows."""
+    if fleet.backups.place != state.fleet.declaration.backups.place:
+        return
+    keep_key(target.ring, state)
+    hosts = [min(hosts) for hosts in place_services(target, fleet, state).values() if hosts]
+    with ExitStack() as cleanup:
+        BackupGathering(target.ring, state, fleet, hosts, cleanup).bring_combined(hosts)
+
+
 def bring_backups(target: Target, fleet: FleetFile, state: RingState, cleanup: ExitStack) -> None:
     """Give the services' new hosts the backups that would otherwise stay behind."""
     if fleet.backups.place != state.fleet.declaration.backups.place:

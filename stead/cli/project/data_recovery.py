@@ -27,6 +27,7 @@ from stead.cli.project.backup_choice import Choice, choose_for_backup, find_back
 from stead.cli.project.backup_gathering import BackupGathering
 from stead.cli.project.backup_sets import list_regular
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
+from stead.cli.project.saved_isolation import keep_saved_isolation
 from stead.cli.project.saved_variables import read_saved_variables, stage_saved_variables
 from stead.cli.project.variable_store import VariableStore
 from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
@@ -106,6 +107,8 @@ class DataRecovery:
         self._hosts = {name: self._choose_host(written, name) for name in names}
         choices = self._gather(written, moment) if is_on_hosts(written.backups.place) else {}
         fleet = self._read_backups(written)
+        if (unisolated := keep_saved_isolation(self._checkout, fleet, self._state)) is not None:
+            fleet = self._read_backups(unisolated)
         self._require_backups(fleet, lost)
         names = [name for name in names if name in fleet.saved or name not in lost]
         if not choices:
@@ -212,8 +215,9 @@ class DataRecovery:
         choices = dict.fromkeys(names, Choice(at=moment or LATEST))
         if moment is None and self._wish.directory is not None:  # A host may have newer ones.
             for name in names:
-                if rows := list_regular(catalogs[name]):
-                    newest = max(rows, key=lambda row: (row.generation, row.at))
+                rows = list_regular(catalogs[name])
+                if rows and all(row.at for row in rows):  # Only a host can date the others.
+                    newest = max(reversed(rows), key=lambda row: row.generation)
                     choices[name] = Choice(backup_id=newest.id)
         return choices
 

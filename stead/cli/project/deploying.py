@@ -50,6 +50,7 @@ from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
+lazy from stead.cli.project.data_move import bring_combined_backups
 
 # What a command does once the hosts are set up. It returns the file and the options to apply.
 type Adjustment = Callable[
@@ -126,6 +127,8 @@ def deploy(
                 refuse_reverted_settings(clone, plan)
             change.end_jobs(plan)
             back_up_before_upgrade(target.ring, plan)
+            if change.departure is not None:
+                bring_combined_backups(target, fleet, plan.state)
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)

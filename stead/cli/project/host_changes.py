@@ -17,7 +17,7 @@ from stead.apply.line_format import split_table
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone
 from stead.cli.project.connecting import find_ring_name
-from stead.cli.project.data_checks import refuse_split_data
+from stead.cli.project.data_checks import refuse_reverted_data, refuse_split_data
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
 from stead.cli.project.unstopped_hosts import look_for_hosts
@@ -104,6 +104,8 @@ class HostChange:
         if self._reviewed_hosts == state.fleet.declaration.hosts:
             return
         self._reviewed_hosts = state.fleet.declaration.hosts
+        if not self._options.may_leave_data:
+            refuse_reverted_data(project, connections, state)
         sighting = look_for_hosts(
             connections, state, self._select_unstopped(state.fleet.declaration.unstopped_hosts)
         )

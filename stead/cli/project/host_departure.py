@@ -13,7 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.cli.project.data_checks import list_sole_data, refuse_data_loss
+from stead.cli.project.data_checks import list_sole_data, read_member_id, refuse_data_loss
 from stead.files.project_file import Project
 from stead.hosts.departure_rules import (
     BACKUP_KEYS,
@@ -37,7 +37,6 @@ from stead.targets.ssh.host_removal import HostRemoval, survey_removal
 from steadlib.errors import (
     ConflictError,
     NotFoundError,
-    SteadError,
     StorageError,
     UnavailableError,
     joined,
@@ -216,7 +215,7 @@ def _find_stranded(
     }
     for entry, host in declaration.hosts.items():
         if entry in connections.entries and host.member_id:
-            present_id = _read_member_id(connections, entry)
+            present_id = read_member_id(connections, entry)
             if present_id and present_id != host.member_id:
                 name = str(Login.parse(entry))
                 stranded[host.member_id] = LostHost(name=name, is_reinstalled=True)
@@ -257,7 +256,7 @@ def _find_leaving(
     """Return the member IDs of the leaving hosts. One that only has another login stays."""
     declared = state.fleet.declaration.hosts
     staying = {login.label for login in project.hosts}
-    staying_ids = {_read_member_id(connections, entry) for entry in connections.entries}
+    staying_ids = {read_member_id(connections, entry) for entry in connections.entries}
     leaving = {
         entry: host.member_id
         for entry, host in declared.items()
@@ -276,18 +275,11 @@ def _find_leaving(
     return leaving
 
 
-def _read_member_id(connections: Connections, entry: str) -> str:
-    try:
-        return connections.open_member(entry).member_id
-    except SteadError:
-        return ""
-
-
 def _find_former_member(connections: Connections, state: RingState, login: Login) -> str:
     """Return the ID of a host that an earlier command has removed, but has left in the ring."""
     connections.add_former_hosts([login.to_entry()])
     former = state.members.keys() & state.fleet.declaration.former_hosts
-    if member_id := _read_member_id(connections, login.to_entry()):
+    if member_id := read_member_id(connections, login.to_entry()):
         return member_id if member_id in former else ""
     names = {login.host, login.host.partition(".")[0]}
     matches = [

@@ -71,7 +71,11 @@ def read_part(repository: Repository, snapshot: Snapshot, service: str) -> Backu
         return None
     services = [application, *(f"{application}-{kind}" for kind in kinds)]
     # With `is_provided`, a deployment to new hosts generates the logins again.
-    record = {"choices": {"is_provided": True}, "fleet_services": services}
+    record = {
+        "choices": {"is_provided": True},
+        "fleet_services": services,
+        "is_isolated": manifest.is_isolated,
+    }
     return BackupContents(has_data=has_data, group=structs.replace(group, record=record))
 
 

@@ -7,7 +7,10 @@ host may have made. Its `owner` names this host's copy of the data, and its `che
 
 from __future__ import annotations
 
+import shutil
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +22,7 @@ from supervisor.backups.backup_job import record_run, run_steps
 from supervisor.backups.backup_manifest import APPLICATION
 from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_set import DataSet
+from supervisor.backups.database_backups import sqlite
 from supervisor.backups.log_archive.archiver import Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
 from supervisor.backups.restic import CHECKPOINT_TAG, INTERIM_TAG, OWNER_TAG, Repository
@@ -40,10 +44,34 @@ PACE: Final = Pace(
 )
 # A copy host restores from its own spool too, so it can save less often.
 COPY_PACE: Final = Pace(counts_spool=True)
+TRIALS_DIR: Final = ".trials"  # No service can have this name.
 
 
 def back_up(task: BackUp) -> None:
-    data, place = open_data_set(task), get_place(task)
+    if task.is_trial:
+        with _open_trial_data_set(task) as data:
+            _save(task, data)
+    else:
+        _save(task, open_data_set(task))
+
+
+@contextmanager
+def _open_trial_data_set(task: BackUp) -> Iterator[DataSet]:
+    """Yield a temporary data set. It has the service's lock, because both stage in one place."""
+    own = open_data_set(replace(task, location=None))
+    directory = own.directory.with_name(TRIALS_DIR) / task.service
+    with own.lock():
+        shutil.rmtree(directory, ignore_errors=True)  # A killed worker has left it.
+        try:
+            data = open_data_set(task, directory)
+            data.access_file(sqlite.KNOWN_FILE, own.access_file(sqlite.KNOWN_FILE))
+            yield data
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def _save(task: BackUp, data: DataSet) -> None:
+    place = get_place(task)
     with data.lock():
         _continue_history(data, task)
         with record_run(data, is_first=not task.has_data):

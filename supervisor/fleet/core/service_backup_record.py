@@ -19,6 +19,7 @@ from supervisor.fleet.core.declaration import (
     FormerName,
     ServiceChoices,
 )
+from supervisor.fleet.core.owners import FLEET_FILE
 
 
 class ServiceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -30,6 +31,7 @@ class ServiceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     former_names: tuple[FormerName, ...] = ()
     named_at: float = 0.0
     fleet_services: tuple[str, ...] = ()  # All services of the fleet, or none if that is unknown.
+    is_isolated: bool = True  # Only a project records this, because its file need not say it.
 
 
 def collect_record(declaration: Declaration, service: str, release: str) -> ServiceRecord:
@@ -50,4 +52,5 @@ def collect_record(declaration: Declaration, service: str, release: str) -> Serv
         former_names=tuple(declaration.data.get(service, DeclaredData()).list_former_names()),
         named_at=declaration.data.get(service, DeclaredData()).named_at,
         fleet_services=tuple(sorted(declaration.services)),
+        is_isolated=declaration.owner == FLEET_FILE or declaration.protection.isolate,
     )

@@ -337,6 +337,18 @@ class ServiceBackups:
             self._manual_runs -= 1
             self._follows_manual_run = True
 
+    async def back_up_elsewhere(
+        self, view: RingView, service: Service, location: Location, say: ProgressCallback
+    ) -> None:
+        """Make and test a backup at another location, which changes no state of the own backups."""
+        self._manual_runs += 1
+        try:
+            await self._backup.wait()
+            task = self._build_task(view, service, location, await self._begin_checkpoint(view))
+            await run_task(self._host, replace(task, test=True, is_trial=True), say)
+        finally:
+            self._manual_runs -= 1
+
     def _find_due_time(self, view: RingView, service: Service, generation: int) -> float:
         assert self.report is not None
         if (digest := self._compute_digest(view, service)) != self._digest:
@@ -462,6 +474,22 @@ class ServiceBackups:
         config = self._read_project_config(view, service)
         return replace(saved, config=config, file_keys=tuple(sorted(list_owned(scope))))
 
+    def _build_task(
+        self, view: RingView, service: Service, location: Location, checkpoint: Checkpoint
+    ) -> BackUp:
+        return BackUp(
+            service=self._name,
+            kind=get_kind(prepare_release(service)),
+            location=location,
+            generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
+            owner=checkpoint.owner,
+            checkpoint=checkpoint.number,
+            is_separate=self._is_separate,
+            group=self._collect_group(view, service),
+            has_data=view.known is not None,
+            is_scheduled=False,
+        )
+
     async def _back_up(
         self,
         view: RingView,
@@ -478,16 +506,8 @@ class ServiceBackups:
         state = self._build_report(view, service).state
         digest = HOST_PLACE if is_on_host else self._compute_digest(view, service)
         location = read_location(self._host, view.declaration.backups, self._name)
-        task = BackUp(
-            service=self._name,
-            kind=get_kind(prepare_release(service)),
-            location=location,
-            generation=(view.records.get(self._name).held or FIRST_GENERATION).number,
-            owner=checkpoint.owner,
-            checkpoint=checkpoint.number,
-            is_separate=self._is_separate,
-            group=self._collect_group(view, service),
-            has_data=view.known is not None,
+        task = replace(
+            self._build_task(view, service, location, checkpoint),
             is_scheduled=is_scheduled,
             test=test,
             may_expire=may_expire,

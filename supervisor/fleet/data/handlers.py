@@ -32,6 +32,7 @@ from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.messages import (
     AcceptData,
     AwaitBackupCopies,
+    BackUpElsewhere,
     BackUpService,
     ChooseRecovery,
     GetProjectBackupKey,
@@ -73,14 +74,21 @@ def require_backups(host: Host, name: str) -> RingView:
     return view
 
 
-@handler()
-async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> DataStatus:
-    keeper, name = host.parts[DataKeeper], request.service
+def require_writer(host: Host, name: str) -> tuple[RingView, Service]:
+    """Return the view and the service, or raise an error unless this host makes its backups."""
+    keeper = host.parts[DataKeeper]
     keeper.step()  # This notices a service's first file.
     view, service = require_backups(host, name), require_service(host, name)
     if not keeper.find(name).backups.is_writer:
         cause = f"is not backed up by {host.sys.hostname}, which does not serve or does not lead"
         raise ConflictError(name, cause, next="stead fleet status")
+    return view, service
+
+
+@handler()
+async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> DataStatus:
+    keeper, name = host.parts[DataKeeper], request.service
+    view, service = require_writer(host, name)
     try:
         await keeper.find(name).backups.back_up_now(
             view, service, say, test=request.test, may_expire=request.may_expire
@@ -88,6 +96,16 @@ async def back_up(host: Host, request: BackUpService, say: ProgressCallback) -> 
     finally:
         keeper.step()
     return keeper.build_status(name)
+
+
+@handler()
+async def back_up_elsewhere(host: Host, request: BackUpElsewhere, say: ProgressCallback) -> None:
+    keeper, name = host.parts[DataKeeper], request.service
+    view, service = require_writer(host, name)
+    try:
+        await keeper.find(name).backups.back_up_elsewhere(view, service, request.location, say)
+    finally:
+        keeper.step()
 
 
 @handler()

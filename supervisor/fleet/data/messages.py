@@ -21,6 +21,14 @@ class BackUpService(Request[DataStatus], tag="data backup", kw_only=True):
     may_expire: bool = True  # A restore that has chosen an old backup must not lose it.
 
 
+class BackUpElsewhere(Request[None], tag="data trial", kw_only=True):
+    """Make and test one backup at another location. The declared backups continue unchanged."""
+
+    required_role = OperatorRole.ADMINISTER
+    service: str
+    location: Location
+
+
 class AwaitBackupCopies(Request[dict[str, str]], tag="data copies", kw_only=True):
     """Wait until these members have the backups until `saved`. Return the others' problems."""
 

@@ -110,8 +110,13 @@ def complete_source(host: Host, source: BackupSource) -> BackupSource:
 @handler()
 async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> SourceContents:
     source, name = request.source, validate_service_name(request.source.service)
-    own_place = host.parts[DataKeeper].read_declaration(name).backups.place
-    if not request.is_privileged and (source.place not in (HOST_PLACE, own_place) or source.access):
+    declaration = host.parts[DataKeeper].read_declaration(name)
+    own_places = (
+        HOST_PLACE,
+        declaration.backups.place,
+        *filter(None, [declaration.project_backups.place]),
+    )
+    if not request.is_privileged and (source.place not in own_places or source.access):
         raise DeniedError(source.place, "is another location, which only administrators may read")
     address = locate_repository(host.root, source)
     is_directory = address.startswith("/")

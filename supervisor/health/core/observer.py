@@ -193,7 +193,7 @@ class Observer:
                     group=self._groups.get(status.service, status.service),
                     host=self._name_member(member_id),
                     reason=status.problem,
-                    next_step=f"fix the cause, and run stead backup --service {status.service}",
+                    next_step=f"fix the cause, and run: stead backup --service {status.service}",
                 )
 
     def _observe_secrets(self) -> Iterator[Observation]:

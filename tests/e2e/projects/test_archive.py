@@ -1,17 +1,15 @@
 """End-to-end tests of the continuous copy of a project's data to a second host.
 
-The data host runs PostgreSQL. On the copy host, the archiver service copies the backups and
-receives the write-ahead log (WAL) with pg_receivewal.
+The data host runs PostgreSQL. The copy host copies the backups, and receives the write-ahead log
+(WAL) with pg_receivewal.
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
 """
 
 import json
-import re
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.backup_paths import locate_private_dir
 from tests.support.lab.laptop import Exit, format_host_options
 from tests.support.lab.old_release import OldLaptop, run_sql
@@ -20,7 +18,7 @@ from tests.support.released.releases import PREVIOUS
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2400)]
-ARCHIVER = "greeter-archiver"
+ARCHIVER = "greeter-archiver"  # The service of Stead 0.5.0.
 FIND_RECEIVER = "pgrep -x pg_receivewal"
 
 
@@ -53,17 +51,31 @@ def await_protection(ann, lab, data_host, copy_host):
     await_state(lab, copy_host, "copy", lambda state: state["saved"] and not state["problem"])
     for host in (data_host, copy_host):
         await_state(lab, host, "log", lambda log: log["until"] > now_s and not log["problem"])
-    status = ann.json("status")
-    database, files = status["data_at_risk"]
     # With streamed WAL, losing the data host would lose at most 2 seconds of writes.
-    assert database == {"data": "postgresql", "copy": copy_host, "saved_until": None, "loss_s": 2}
-    assert (files["data"], files["copy"]) == ("files", copy_host)
-    unpassed_checks = {check["kind"] for check in status["checks"] if check["result"] != "passed"}
-    assert not unpassed_checks & {"archive", "backup", "copy"}
+    streamed = {"data": "postgresql", "copy": copy_host, "saved_until": None, "loss_s": 2}
+
+    def is_protected(status):
+        database, files = status["data_at_risk"]
+        unpassed = {check["kind"] for check in status["checks"] if check["result"] != "passed"}
+        has_copies = (database, files["data"], files["copy"]) == (streamed, "files", copy_host)
+        return has_copies and not unpassed & {"archive", "backup", "copy"}
+
+    await_status(ann, "the data is protected", is_protected)
+    ann.stead("status")
 
 
-def list_archivers(ann):
-    return [row["host"] for row in ann.json("status")["services"] if row["service"] == ARCHIVER]
+def await_status(ann, description, predicate):
+    """Return the first status that satisfies a predicate. The hosts' reports take a few seconds."""
+
+    def check():
+        status = ann.json("status", code=None)
+        return status if predicate(status) else None
+
+    return until(description, check, within_s=90, interval_s=5)
+
+
+def has_archiver(lab, host):
+    return ARCHIVER in lab.run(host, "stead svc status --json").stdout
 
 
 def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
@@ -72,8 +84,6 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
     ann.stead("up", *format_host_options([data_host, copy_host]), "--database=postgresql")
     run_sql(ann, data_host, "CREATE TABLE orders AS SELECT 'tea' AS item")
     await_protection(ann, lab, data_host, copy_host)
-    if not uses_fleet_engine():  # That engine stores no default schedule.
-        assert re.fullmatch(r"\d+ \* \* \* \*", read_state(lab, data_host, "record")["backup_at"])
     webhook, messages = lab.start_webhook()
     ann.stead("notify", stdin=webhook)
     messages.clear()
@@ -95,7 +105,7 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
 
     # Backups are still copied while the project is down.
     ann.stead("down", "--yes")
-    assert not lab.run(copy_host, FIND_RECEIVER).stdout
+    until("the receiver has exited", lambda: not lab.run(copy_host, FIND_RECEIVER).stdout)
     stopped_at = read_time(lab, data_host)
     ann.stead("backup")
     assert read_state(lab, copy_host, "copy")["saved"] > stopped_at
@@ -115,7 +125,10 @@ def test_data_is_copied_by_default_and_dead_wal_receiver_is_reported(ann, lab):
 
     # After the loss of the data host, the status suggests a restore on the copy host.
     lab.power_off(data_host)
-    status = ann.json("status", code=Exit.PROBLEM_FOUND)
+    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    status = await_status(
+        ann, "the ring has noticed the loss", lambda item: item["checks"][0]["kind"] == "data host"
+    )
     assert status["checks"][0]["command"] == f"stead restore --host {copy_host}"
     assert {loss["copy"] for loss in status["data_at_risk"]} == {copy_host}
 
@@ -133,7 +146,7 @@ def test_upgrade_keeps_copy_host_without_restarting_database(ann, lab):
     ann.stead("up", "--yes")
     await_protection(ann, lab, first, second)
     assert run_sql(ann, first, "SELECT pg_postmaster_start_time()") == started_at
-    assert len(list_archivers(ann)) == (0 if uses_fleet_engine() else 2)
+    assert not any(has_archiver(lab, host) for host in (first, second))
 
     # A host with data files of its own cannot be purged.
     lab.run_checked(second, "touch /hab/svc/greeter/data/jobs.sqlite3")
@@ -144,7 +157,8 @@ def test_upgrade_keeps_copy_host_without_restarting_database(ann, lab):
     status = ann.json("status")
     assert ("copy", "at risk") in {(check["kind"], check["result"]) for check in status["checks"]}
     assert {loss["loss_s"] for loss in status["data_at_risk"]} == {None}
-    # Disabling backups removes the archiver.
+    # Disabling backups ends the archiving.
+    assert lab.run(first, FIND_RECEIVER).stdout
     ann.commit("stead.toml", "healthy-for", 'backup-at = "never"\nhealthy-for')
     ann.stead("up", "--yes")
-    assert list_archivers(ann) == []
+    until("the receiver has exited", lambda: not lab.run(first, FIND_RECEIVER).stdout)

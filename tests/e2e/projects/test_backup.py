@@ -11,8 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
-from supervisor.features.projects.core.verdict import CAUSE_WAIT_S
 from tests.support.lab.backup_paths import locate_private_dir, name_key_file, name_repository
 from tests.support.lab.databases import UPLOADS_DIR
 from tests.support.lab.deployments import FAST_ROLLOUT
@@ -44,10 +42,6 @@ def test_django_project_with_postgresql_is_restored_from_local_copy(
     ann.stead("down", "--yes")
     assert "restore test passed" in ann.stead("backup", "--test", f"--copy-to={tmp_path / 'copy'}")
     ann.stead("up")
-    if not uses_fleet_engine():  # That engine moves the data instead.
-        assert "stores the data of shop" in ann.stead(
-            "host", "remove", old_hosts[0], "--yes", code=Exit.CONFLICT
-        )
 
     # A restore needs confirmation, and removes the user who was added after the backup.
     ann.stead("run", "python", "manage.py", "shell", "-c", ADD_USER.format("second"))
@@ -110,11 +104,16 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
     assert "last restore test" in ann.json("status")["backup"]
     first_id = ann.json("backup", "--list")[-1]["id"]
 
-    # A backup that is too old is reported. The fleet's engine makes a new one at once instead.
-    if not uses_fleet_engine():
-        edit = """sed -i 's/"saved": [0-9.]*/"saved": 1700000000/'"""
-        lab.run(old_host, f"{edit} {locate_private_dir()}/backup.json")
-        assert "the last backup is " in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    # A backup that is too old is replaced.
+    count, state_file = len(ann.json("backup", "--list")), f"{locate_private_dir()}/backup.json"
+    lab.run_checked(old_host, f"""sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' {state_file}""")
+    ann.stead("set", "MOOD=calm")  # Any event makes the supervisor read that file.
+    until(
+        "a regular backup is made",
+        lambda: len(ann.json("backup", "--list")) > count,
+        within_s=90,
+        interval_s=5,
+    )
 
     lab.power_off(old_host)
     ann.commit()
@@ -156,8 +155,8 @@ def report_failed_backup_to_webhook(ann: Laptop, lab: Lab, host: str) -> None:
     ann.stead("notify", stdin=f"{address}\n")
     until(
         "the earlier failure is reported",
-        lambda: messages[-1]["type"] in ("job failed", "backup problem"),
-        within_s=60 + CAUSE_WAIT_S,
+        lambda: messages[-1]["type"] == "backup problem",
+        within_s=180,
     )
     assert messages[-2]["text"].endswith("will now be reported here, as requested by ann.")
     assert "backup" in messages[-1]["text"]
@@ -209,15 +208,12 @@ def back_up_with_damaged_upload_and_wrong_clock(
         """sed -i -E 's/"(saved|tested)": [0-9.]*/"\\1": 3786912000/g' """
         f"{locate_private_dir()}/backup.json",
     )
-    options = ["--test"]
-    if not uses_fleet_engine():  # That engine makes and tests a new backup at once instead.
-        status, options = ann.stead("status", code=Exit.PROBLEM_FOUND), []
-        assert "the last backup is dated in the future" in status
     lab.run_checked(host, f"echo second > {UPLOADS_DIR}/note")
-    assert "restore test passed" in ann.stead("backup", *options)
+    assert "restore test passed" in ann.stead("backup")
     lab.run_checked(host, f"rm {UPLOADS_DIR}/*; stead file remove greeter.default motd")
-    output = ann.stead("restore", "--yes")
-    assert uses_fleet_engine() or "has a timestamp in the future" in output
+    newest = ann.json("backup", "--list")[-1]
+    assert not newest["at"].startswith("2090")
+    assert ann.json("restore", "--yes")["backup"] == newest["id"]
     restored = lab.run(
         host,
         f"cat {UPLOADS_DIR}/note /hab/svc/greeter/files/motd; echo; "

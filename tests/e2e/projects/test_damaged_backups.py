@@ -70,7 +70,7 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     # A corrupt SQLite file among the uploads does not fail the backup.
     upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
     lab.run_checked(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
-    ann.stead("backup", "--test")
+    ann.stead("backup")
     results = [row["test_passed"] for row in ann.json("backup", "--list")[earlier_count:]]
     # The two backups in the middle were made while the pack was corrupt.
     assert results == [True, False, False, True]

@@ -19,7 +19,6 @@ from datetime import datetime
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
 from stead.hosts.restore_time import format_at
 from supervisor.base import clock
 from tests.support.lab.backup_paths import locate_private_dir, name_key_file, name_repository
@@ -256,18 +255,16 @@ def test_data_is_restored_to_staging_to_before_a_release_and_to_a_given_time(
     assert ann.json("releases") == history
     assert query(lab, production, "SELECT subenabled FROM pg_subscription") == "t"
 
-    # --before-release undoes a destructive migration, but only with the matching older code.
+    # --before-release undoes a destructive migration, and returns to the matching older code.
     ann.commit("server.pl", "]} $ENV{MOOD}", "]} $ENV{MOOD} migrated")
     started_at = clock.wall()
     ann.stead("up")
     query(lab, production, "DROP TABLE writes")
     undo = ("restore", f"--before-release={ann.json('releases')[0]['number']}", "--yes")
-    if not uses_fleet_engine():  # That engine deploys the older release instead of the checkout.
-        ann.stead(*undo, code=Exit.CONFLICT)
-    ann.git("checkout", "HEAD~2")
     result = ann.json(*undo)
     assert datetime.fromisoformat(result["moments"]["postgresql"]).timestamp() > started_at
     assert read_rows(lab, production) == [1]
     assert lab.get(production, DOMAIN, secure=False).split() == ["real", "fine"]
 
+    ann.git("checkout", "HEAD~2")
     restore_between_commits(ann, lab, production)

@@ -18,8 +18,16 @@ from pathlib import Path
 import pytest
 
 from builder.plan.runtime_series import DEFAULT_SERIES
-from tests.support.lab.databases import MARIADB, REDIS, create_stateful_project
-from tests.support.lab.lab import Lab
+from stead.hosts.restore_time import format_at
+from supervisor.base import clock
+from tests.support.lab.databases import (
+    MARIADB,
+    REDIS,
+    await_archive,
+    create_stateful_project,
+    query,
+)
+from tests.support.lab.lab import BACKUP_KEY, Lab
 from tests.support.lab.laptop import Exit, Laptop
 from tests.support.lab.old_release import (
     OldLaptop,
@@ -62,7 +70,7 @@ def list_backup_ids(laptop: Laptop) -> set[str]:
     return {row["id"] for row in laptop.json("backup", "--list")}
 
 
-def test_an_upgrade_restarts_nothing_and_old_backups_restore(
+def test_an_upgrade_keeps_the_database_running_and_old_backups_restore(
     ann: Laptop, lab: Lab, release: Path
 ) -> None:
     old_release = build_released(PREVIOUS)
@@ -83,47 +91,88 @@ def test_an_upgrade_restarts_nothing_and_old_backups_restore(
     old_laptop.stead("backup")
     (old_backup_id,) = list_backup_ids(old_laptop) - automatic_ids
 
-    # The laptop is upgraded first.
+    # The laptop is upgraded first. Its commands change nothing until the project is converted.
     ann.folder = old_laptop.folder
-    ann.stead("status")
-    ann.stead("set", "MOOD=cheerful")
-    assert lab.get(host, DOMAIN) == "one cheerful"
-    with pytest.MonkeyPatch.context() as patch:
-        # Offer only the old release, so that the host is not upgraded yet.
-        patch.setitem(ann.env, "STEAD_RELEASE", str(old_release))
-        deploy_and_roll_back(ann, host)
-    ann.stead("run", "sh", "-c", "echo later > uploads/a.png")
-    run_sql(ann, host, "INSERT INTO orders (item) VALUES ('coffee')")
-    ann.stead("backup")
-    assert list_backup_ids(ann) - automatic_ids > {old_backup_id}
+    for command in (["status"], ["set", "MOOD=angry"], ["backup"]):
+        assert "stead up" in ann.stead(*command, code=Exit.CONFLICT)
     assert (
         lab.run(host, "cat /hab/projects/.release").stdout == (old_release / "RELEASE").read_text()
     )
+    old_laptop.stead("set", "MOOD=cheerful")
+    old_laptop.stead("run", "sh", "-c", "echo later > uploads/a.png")
+    run_sql(old_laptop, host, "INSERT INTO orders (item) VALUES ('coffee')")
 
     # The host is upgraded next, without downtime.
     processes = read_processes(lab, host)
     with lab.send_requests(host, DOMAIN) as responses:
         ann.stead("host", "add", host, "--yes")  # This upgrades the host without a build.
-        assert read_processes(lab, host) == processes
+        assert read_processes(lab, host)["greeter"][1] == processes["greeter"][1]
         ann.stead("up", "--yes")
     assert lab.run(host, "cat /hab/projects/.release").stdout == (release / "RELEASE").read_text()
-    assert read_processes(lab, host)["greeter-postgresql"] == processes["greeter-postgresql"]
+    server = read_processes(lab, host)["greeter-postgresql"]
+    assert server[:2] == processes["greeter-postgresql"][:2]
     assert set(responses) == {"one cheerful"}
     assert (
         subprocess.run(["git", "diff", "--exit-code"], cwd=ann.folder, check=False).returncode == 0
     )
     ann.stead("status")
+    deploy_and_roll_back(ann, host)
 
     # A colleague has not upgraded yet.
-    old_laptop.stead("set", "MOOD=calm")
-    assert lab.get(host, DOMAIN) == "one calm"
-    deploy_and_roll_back(old_laptop, host)
+    assert old_laptop.run("set", "MOOD=calm", code=None).returncode
+    assert lab.get(host, DOMAIN) == "one cheerful"
 
     ann.stead("backup")
+    assert list_backup_ids(ann) - automatic_ids > {old_backup_id}
     # The old backup restores the secret, the file and the row.
     ann.stead("restore", old_backup_id, "--yes")
     assert read_data(ann, host) == ["hunter2", "picture", "tea"]
     assert lab.get(host, DOMAIN) == "one fine"
+
+
+def test_old_backups_follow_the_data_to_another_host_and_into_a_fleet(
+    ann: Laptop, lab: Lab
+) -> None:
+    host, new_host = lab.boot(2)
+    old_laptop = OldLaptop(lab, build_released(PREVIOUS), ann.home)
+    create_stateful_project(old_laptop, "postgresql", has_files=False)
+    lab.point_dns(DOMAIN, host, new_host)
+    old_laptop.stead("up", f"--host={host}")
+    old_laptop.commit()
+    query(lab, host, "SET ROLE app; CREATE TABLE notes AS SELECT 'combined' AS text")
+    old_laptop.stead("backup")
+    combined_id = old_laptop.json("backup", "--list")[-1]["id"]
+    query(lab, host, "UPDATE notes SET text = 'project'")
+
+    ann.folder = old_laptop.folder
+    ann.stead("up", "--yes")
+    ann.stead("up", f"--host={new_host}", "--yes")
+    ann.commit()
+    lab.power_off(host)
+    lab.point_dns(DOMAIN, new_host)
+    ann.stead("backup")
+    assert combined_id in list_backup_ids(ann)
+    assert lab.run(new_host, "ls /var/backups/stead/greeter.log/snapshots").stdout
+    await_archive(lab, new_host)
+    moment = format_at(clock.wall())
+    query(lab, new_host, "UPDATE notes SET text = 'fleet'")
+    await_archive(lab, new_host)
+
+    ann.stead("fleet", "init")
+    ann.commit()
+    ann.env |= BACKUP_KEY
+    ann.stead("apply", "--yes")
+    in_fleet, service = ("--env=fleet.toml", "--service=greeter-postgresql"), "greeter-postgresql"
+    ann.stead("backup", *in_fleet, f"--copy-to={ann.home / 'copy'}")
+    assert combined_id in {row["id"] for row in ann.json("backup", *in_fleet, "--list")}
+    assert (ann.home / "copy/greeter.project" / service / "snapshots").is_dir()
+    ann.stead("restore", *in_fleet, f"--at={moment}", "--yes")
+    assert query(lab, new_host, "TABLE notes") == "project"
+    ann.stead("restore", *in_fleet, combined_id, "--yes")
+    assert query(lab, new_host, "TABLE notes") == "combined"
+    query(lab, new_host, "DROP TABLE notes")
+    ann.stead("restore", *in_fleet, combined_id, f"--from={ann.home / 'copy'}", "--yes")
+    assert query(lab, new_host, "TABLE notes") == "combined"
 
 
 def test_a_host_that_is_too_old_is_refused_and_keeps_serving(ann: Laptop, lab: Lab) -> None:
@@ -143,7 +192,7 @@ def test_a_host_that_is_too_old_is_refused_and_keeps_serving(ann: Laptop, lab: L
 def test_recorded_backup_of_old_release_restores_on_new_host(
     ann: Laptop, lab: Lab, commit: str
 ) -> None:
-    """The project, its key and its backups come from a recording. Only the CA is replaced."""
+    """The project, its key and its backups come from a recording, with another CA."""
     (host,) = lab.boot(1)
     lab.point_dns(DOMAIN, host)
     extract(RECORDINGS_DIR / f"stored-{commit}.tar.xz", ann.home)
@@ -151,13 +200,13 @@ def test_recorded_backup_of_old_release_restores_on_new_host(
     if (operator_key := ann.home / "operators/ann").exists():
         ann.env["STEAD_OPERATOR_KEY"] = str(operator_key)
     project_file = ann.folder / "stead.toml"
-    project_file.write_text(
-        re.sub(r"https://ca\.test:\d+/dir", lab.authority.directory, project_file.read_text())
-    )
+    text = re.sub(r"https://ca\.test:\d+/dir", lab.authority.directory, project_file.read_text())
+    project_file.write_text(re.sub("memory = .*\n", "", text))  # The test hosts have no cgroups.
     (ann.folder / "authority.pem").write_bytes(Path(lab.authority.trust).read_bytes())
 
     ann.stead("restore", f"--host={host}", f"--from={ann.home / 'backups'}", "--yes")
     assert lab.get(host, DOMAIN) == "two cheerful"
+    assert set(RECORDINGS[commit].backup_ids) <= list_backup_ids(ann)
     assert read_data(ann, host) == ["hunter2", "second picture", *RECORDINGS[commit].orders]
     database = ann.home / "notes.db"
     database.write_bytes(
@@ -207,17 +256,17 @@ def test_a_database_from_debian_keeps_its_version_until_the_user_upgrades_it(
     )
     old_laptop.commit()
     run_sql(old_laptop, host, "CREATE TABLE orders AS SELECT 'tea' AS item")
-    query = "SHOW server_version; SELECT item FROM orders"
-    before = run_sql(old_laptop, host, query)
+    statements = "SHOW server_version; SELECT item FROM orders"
+    before = run_sql(old_laptop, host, statements)
     upgrade_to_previous(old_laptop, "host", "add", host)
     ann.folder = old_laptop.folder
     for command in ("up --refresh --yes", "down --yes", "up --yes"):
         ann.stead(*command.split())
-    assert run_sql(ann, host, query) == before
+    assert run_sql(ann, host, statements) == before
 
     # These are the steps of the guide "Upgrade a database".
     setting = f"postgresql-version = {DEFAULT_SERIES['postgresql']}"
     ann.commit("stead.toml", "healthy-for", f"{setting}\nhealthy-for")
     ann.stead("up", "--yes")
-    version, item = run_sql(ann, host, query)
+    version, item = run_sql(ann, host, statements)
     assert (version.partition(".")[0], item) == (DEFAULT_SERIES["postgresql"], "tea")

@@ -3,6 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from stead.cli.fleet.backup import merge_catalogs
+from stead.cli.fleet.backup_stores import choose_catalog
 from stead.cli.project.backup_sets import choose_companion_id, list_sets
 from supervisor.model.backups.tasks import BackupRow, Catalog
 
@@ -21,6 +23,14 @@ def test_each_backup_has_one_row_with_the_worst_of_its_parts():
     }
     rows = list_sets("shop", catalogs)
     assert [(row.id, row.test_passed) for row in rows] == [("10", True), ("5010", False)]
+
+
+def test_a_backup_that_is_dated_in_the_future_keeps_its_place():
+    behind = Catalog(backups=[make_row(10), make_row(9e10)])
+    current = Catalog(backups=[*behind.backups, make_row(20)])
+    rows = list_sets("shop", {"shop": merge_catalogs([behind, current])})
+    assert [row.at for row in rows] == [10, 9e10, 20]
+    assert choose_catalog([behind, current], "", None) == 1
 
 
 @pytest.mark.parametrize(

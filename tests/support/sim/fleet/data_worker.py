@@ -151,6 +151,8 @@ class DataWorker:
         names, directory = list_data(machine, task.service), get_data_dir(machine, task.service)
         written_at = {name: read_write_time(directory / name, now) for name in names}
         self._open(task).append(Backup(next(self._ids), now, names, task, written_at))
+        if task.is_trial:
+            return
         state = BackupState(
             place=task.location.place, since=now, saved=now, tested=now, generation=task.generation
         )
