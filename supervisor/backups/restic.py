@@ -126,7 +126,18 @@ class Repository:
 
     def find_saved_dir(self, snapshot: Snapshot) -> Path:
         """Return the private directory of the host that has made a listed backup."""
-        paths = map(Path, self._paths[snapshot.restic_id])
+        return self._find_saved_dir(snapshot.restic_id)
+
+    def locate_copies(self, backup_id: str) -> Path:
+        """Return the path of a backup's settings and dumps, or raise NotFoundError."""
+        if not self._paths:
+            self.list_snapshots()
+        if (restic_id := self.resolve(backup_id)) not in self._paths:
+            raise NotFoundError(f"backup {backup_id}", "does not exist any more")
+        return self._find_saved_dir(restic_id) / COPIES_DIR
+
+    def _find_saved_dir(self, restic_id: str) -> Path:
+        paths = map(Path, self._paths[restic_id])
         return next(path.parent for path in paths if path.name == COPIES_DIR)
 
     def has_path(self, snapshot: Snapshot, path: Path) -> bool:

@@ -262,8 +262,8 @@ class StagingArea:
         if (later := self.later) is None:
             return []
         downloads = self.data.directory / self.purpose / "later"
-        manifest_path = self.saved_dir / COPIES_DIR / "settings.json"
         try:
+            manifest_path = source.locate_copies(later.id) / "settings.json"
             path = source.download(later.id, manifest_path, downloads, DiskGuard(downloads.parent))
             manifest = read_manifest(path.parent, later.id)
             if saved_name not in manifest.folders:

@@ -22,8 +22,7 @@ from tests.support.released.recordings import RECORDINGS
 from tests.support.released.releases import RECORDINGS_DIR
 from tests.support.released.stored import extract
 
-RELEASES = ("ef783e63", "d3c39a4f", "5c25f994")  # They have the formats 1, 2 and 3.
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", RELEASES)]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", RECORDINGS)]  # Formats 1 to 3.
 APPLICATION = {"service": "greeter"}
 SERVER = {"service": "greeter-postgresql", "kind": "postgresql"}
 

@@ -185,6 +185,8 @@ class DataReplacement:
         self, services: Sequence[str], moment: float | None
     ) -> dict[str, RestoreService]:
         choices = dict.fromkeys(services, Choice(at=moment))
+        if self._origin is not None and moment is None and self._wish.directory is None:
+            choices = dict.fromkeys(services, Choice(at=LATEST))  # No mistake is being undone.
         if self._wish.backup_id:
             catalogs, errors = self._read_catalogs(services)
             named = find_backup(self._wish.backup_id, catalogs, errors)

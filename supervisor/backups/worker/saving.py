@@ -142,7 +142,7 @@ def _continue_history(data: DataSet, task: BackUp) -> None:
             tested=task.tested,
             dumped=task.dumped,
         )
-    data.write_state(state)
+    data.write_state(state.for_generation(task.generation))
 
 
 def archive_log(task: ArchiveLog, stop: threading.Event) -> None:

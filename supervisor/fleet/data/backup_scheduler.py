@@ -380,6 +380,7 @@ class ServiceBackups:
             state = state.for_new_place(place, since_s)
         if not (self._backup.is_running or self._manual_runs):
             state = replace(state, running_since=0.0)  # The worker may have been killed.
+        state = state.for_generation((view.records.get(self._name).held or FIRST_GENERATION).number)
         state = replace(state, problem=state.problem or self._backup.problem)
         if error := self._find_reversion(view):
             state = replace(state, problem=with_next(error))

@@ -65,7 +65,7 @@ class BackupState(Struct, frozen=True, kw_only=True):
     newer_generation: int = 0
     newer_host: str = ""
     tested: float = 0.0
-    is_test_pending: bool = False  # The automatic first backup may have had no data to test.
+    is_test_pending: bool = False  # Whether the last test has had no data, or other data.
     problem: str = ""
     notes: Sequence[str] = ()
     tests: Mapping[str, bool] = {}
@@ -89,6 +89,15 @@ class BackupState(Struct, frozen=True, kw_only=True):
         The numbers continue, because a project's copy host merges the backups of both locations.
         """
         return BackupState(place=place, since=now_s, sequence=self.sequence)
+
+    def for_generation(self, generation: int) -> BackupState:
+        """Return the state after a restore or a move, which may have removed a failure's cause.
+
+        The next run then tests the new data at once, and its result counts instead.
+        """
+        if generation <= self.generation or not (self.problem or self.has_failed_test):
+            return self
+        return replace(self, problem="", is_test_pending=True, test_attempted=0.0)
 
     def needs_first_backup(self, generation: int) -> bool:
         """Return whether a generation has no backup, or the first test was interrupted."""
@@ -127,8 +136,8 @@ class BackupState(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed_test(self) -> bool:
-        """Whether the last restore test failed."""
-        return [*self.tests.values()][-1:] == [False]
+        """Whether the last restore test failed, and the data has not been replaced since."""
+        return [*self.tests.values()][-1:] == [False] and not self.is_test_pending
 
     @property
     def last_passed_id(self) -> str:

@@ -59,7 +59,11 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     write_note(lab, old_host, "saved")
     lab.run_checked(old_host, f"head -c 2000000 /dev/urandom > {UPLOADS_DIR}/photo")
     ann.stead("backup", "--test", f"--copy-to={copy}")
-    earlier_count = len(ann.json("backup", "--list")) - 1  # Those are automatic.
+    automatic_ids = {row["id"] for row in ann.json("backup", "--list")[:-1]}
+
+    def list_manual(*options: str) -> list[dict[str, object]]:
+        rows = ann.json("backup", "--list", *options)
+        return [row for row in rows if row["id"] not in automatic_ids]
 
     # A corrupt pack (one of restic's data files) makes every backup fail until it is repaired.
     lab.run_checked(old_host, f"cp {LARGEST_PACK} /root/pack; {CORRUPT_PACK}")
@@ -71,7 +75,7 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     upload = f"cat > {UPLOADS_DIR}/contacts.db; chown hab-greeter: {UPLOADS_DIR}/contacts.db"
     lab.run_checked(old_host, upload, b"SQLite format 3\0".ljust(4096, b"x"))
     ann.stead("backup")
-    results = [row["test_passed"] for row in ann.json("backup", "--list")[earlier_count:]]
+    results = [row["test_passed"] for row in list_manual()]
     # The two backups in the middle were made while the pack was corrupt.
     assert results == [True, False, False, True]
 
@@ -80,7 +84,7 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     ann.stead("backup", f"--copy-to={copy}", code=Exit.SERVICE_FAILED)
     ann.stead("status", code=Exit.PROBLEM_FOUND)
     lab.power_off(old_host)
-    assert len(ann.json("backup", "--list", f"--from={copy}")) == earlier_count + 5
+    assert len(list_manual(f"--from={copy}")) == 5
     ann.stead("restore", f"--host={new_host}", f"--from={copy}", "--yes")
     assert read_note(lab, new_host) == "saved"
     ann.stead("backup")  # The corrupt upload still causes only a warning.

@@ -44,8 +44,9 @@ class Service:
             (self.live / name).parent.mkdir(parents=True, exist_ok=True)
             (self.live / name).write_text(text)
 
-    def back_up(self):
-        copies = self.data.directory / "copies"
+    def back_up(self, private_dir=None):
+        copies = (private_dir or self.data.directory) / "copies"
+        copies.mkdir(parents=True, exist_ok=True)
         manifest = {
             "config": {},
             "secrets": {},
@@ -211,3 +212,16 @@ def test_the_files_of_a_database_are_not_mixed(name, others, is_new, is_taken):
 def test_a_listed_time_keeps_its_zone():
     node = {"path": "/d/a", "mtime": "1970-01-01T01:00:01.500000001+01:00"}
     assert ListedFile.parse(node, Path("/d")).modified_at == 1.5
+
+
+@pytest.mark.long
+@needs_restic
+def test_a_backup_from_another_private_directory_is_completed(service, tmp_path):
+    service.back_up(tmp_path / "trial")
+    service.write({"note": "new"})
+    moment = take_moment()
+    service.back_up()
+
+    _, staged = service.restore(at=moment)
+
+    assert read_files(staged) == {"note": "new"}

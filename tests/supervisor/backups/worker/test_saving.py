@@ -6,11 +6,13 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from hart.root import Root
 from steadlib.errors import NotFoundError
 from supervisor.backups import data_set
 from supervisor.backups.restic import Repository
-from supervisor.backups.worker import saving
+from supervisor.backups.worker import saving, task_data_set
 from supervisor.backups.worker.saving import prepare_repository
+from supervisor.base import clock
 from supervisor.model.backups.backup_state import BackupState
 from supervisor.model.backups.tasks import BackUp, Location, SavedGroup
 
@@ -56,7 +58,7 @@ def data(tmp_path, monkeypatch):
     return data
 
 
-def back_up_after_another_host(place):
+def back_up_after_another_host(place, **fields):
     task = BackUp(
         service="notes",
         location=Location(place=str(place), key="key", access="{}"),
@@ -68,6 +70,7 @@ def back_up_after_another_host(place):
         saved=100.0,
         tested=100.0,
         dumped=100.0,
+        **fields,
     )
     saving.back_up(task)
 
@@ -95,3 +98,32 @@ def test_a_host_that_has_only_stored_the_times_of_another_starts_a_repository(da
 def test_a_new_host_continues_the_history_in_a_bucket(data):
     back_up_after_another_host("s3://bucket/shop.fleet")
     assert (data.read_state().tested, data.read_state().dumped) == (100, 100)
+
+
+@pytest.mark.parametrize(("generation", "is_failing"), [(0, False), (1, True)])
+def test_replaced_data_is_tested_again_at_once(data, tmp_path, generation, is_failing):
+    place = str(tmp_path / "backups")
+    state = BackupState(place=place, generation=generation, problem="it has failed")
+    data.write_state(state.with_test("first", clock.wall(), has_passed=False))
+
+    back_up_after_another_host(place)
+
+    state = data.read_state()
+    assert state.has_failed_test == is_failing
+    assert state.may_schedule_test(clock.wall()) != is_failing
+    assert state.needs_test(clock.wall())
+
+
+@pytest.mark.usefixtures("data")
+def test_a_trial_changes_neither_the_key_nor_the_state(tmp_path, monkeypatch):
+    root = Root(tmp_path / "root")
+    monkeypatch.setattr(task_data_set, "ROOT", root)
+    monkeypatch.setattr(saving, "open_data_set", task_data_set.open_data_set)
+    monkeypatch.setattr(saving, "run_steps", Mock())
+    back_up_after_another_host(tmp_path / "backups")
+    before = {path: path.read_bytes() for path in root.path.rglob("*") if path.is_file()}
+
+    back_up_after_another_host(tmp_path / "other", is_trial=True)
+
+    assert (tmp_path / "other/notes/config").exists()
+    assert {path: path.read_bytes() for path in root.path.rglob("*") if path.is_file()} == before
