@@ -24,6 +24,7 @@ from stead.plan import placement
 from stead.plan.ring_state import RingState
 from steadlib.errors import SteadError
 from supervisor.model.backups.moments import LATEST
+from supervisor.model.backups.source_paths import is_on_hosts
 
 
 def find_present_hosts(checkout: ProjectDirectory) -> ProjectDirectory | None:
@@ -66,7 +67,8 @@ def _with_hosts(checkout: ProjectDirectory, hosts: tuple[Login, ...]) -> Project
 
 def bring_combined_backups(target: Target, fleet: FleetFile, state: RingState) -> None:
     """Give the services' hosts the backups of Stead 0.5.0, which no copy host follows."""
-    if fleet.backups.place != state.fleet.declaration.backups.place:
+    place = fleet.backups.place
+    if not (place and place == state.fleet.declaration.backups.place and is_on_hosts(place)):
         return
     keep_key(target.ring, state)
     hosts = [min(hosts) for hosts in place_services(target, fleet, state).values() if hosts]
