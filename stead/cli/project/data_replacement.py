@@ -192,6 +192,9 @@ class DataReplacement:
         self, services: Sequence[str], moment: float | None, repeated: Mapping[str, str]
     ) -> dict[str, RestoreService]:
         choices = {name: Choice(backup_id=repeated.get(name, ""), at=moment) for name in services}
+        is_copy = self._origin is not None and self._wish.directory is None
+        if is_copy and moment is None and not repeated:
+            choices = dict.fromkeys(services, Choice(at=LATEST))  # No mistake is being undone.
         if self._wish.backup_id:
             catalogs, errors = self._read_catalogs(services)
             named = find_backup(self._wish.backup_id, catalogs, errors)

@@ -19,7 +19,7 @@ from stead.apply.outdated_checkout import Clone
 from stead.apply.ring import Ring
 from stead.cli.project import host_reset, last_deployment
 from stead.cli.project.connecting import find_ring_name
-from stead.cli.project.data_checks import refuse_split_data
+from stead.cli.project.data_checks import refuse_reverted_data, refuse_split_data
 from stead.cli.project.failed_recovery import undoing_failure
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
@@ -111,6 +111,8 @@ class HostChange:
         if self._reviewed_hosts == state.fleet.declaration.hosts:
             return
         self._reviewed_hosts = state.fleet.declaration.hosts
+        if not self._options.may_leave_data:
+            refuse_reverted_data(project, connections, state)
         unstopped = set(state.fleet.declaration.unstopped_hosts)
         if self._last.is_missed_by(state.fleet):
             self._confirm_outdated_hosts(state)
