@@ -2,7 +2,7 @@
 
 - A file outside Git, or on standard input, has no commit and is not checked.
 - A clone is compared with the newest revision that has a commit, so a revision without one does not
-  switch the check off.
+  switch the check off. A project deploys any branch, so its failed revisions do not count.
 - A clone is *outdated* if applying its file would undo that revision, usually because it lacks the
   commit. Projects have the same rules, whose details are in stead/clones.py.
 - A clone is also current if its branch has had the very text that the revision applied, at the time
@@ -93,11 +93,12 @@ class Clone(Struct, frozen=True):
         self, history: Sequence[FleetRevision], *, keeps_releases: bool = True
     ) -> FleetRevision | None:
         """Return the newest revision with a commit if this clone lacks it, and otherwise None."""
-        for revision in sorted(history, key=lambda entry: entry.revision, reverse=True):
-            if revision.checkout is not None:
-                is_included = self._includes(revision.checkout, keeps_releases=keeps_releases)
-                return None if is_included else revision
-        return None
+        is_project = self.undo_policy is not UndoPolicy.CONFIRM
+        revision = find_deployed_revision(history, skips_failures=is_project)
+        if revision is None or revision.checkout is None:
+            return None
+        is_included = self._includes(revision.checkout, keeps_releases=keeps_releases)
+        return None if is_included else revision
 
     def _includes(self, source: Checkout, *, keeps_releases: bool) -> bool:
         directory = self.path.parent
@@ -109,6 +110,16 @@ class Clone(Struct, frozen=True):
             return False
         versions = clones.read_versions(directory, self.path.name, since=source.committed_at)
         return source.file_hash in map(hash_text, versions)
+
+
+def find_deployed_revision(
+    history: Sequence[FleetRevision], *, skips_failures: bool
+) -> FleetRevision | None:
+    """Return the newest revision that has a commit."""
+    revisions = [item for item in history if item.checkout is not None]
+    if skips_failures:
+        revisions = [item for item in revisions if not item.has_failed]
+    return max(revisions, key=lambda item: item.revision, default=None)
 
 
 def find_clone(file: str, undo_policy: UndoPolicy = UndoPolicy.CONFIRM) -> Clone | None:

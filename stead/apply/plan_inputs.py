@@ -250,7 +250,14 @@ def complete_fleet(
     fleet, state = built.fleet, built.state
     origin_keys = list_origin_keys(fleet, built.releases.records)
     needs = fetch_needs(target.ring, fleet, layout, state, origin_keys)
-    completion = complete_file(fleet, layout, state, needs, is_rollback=options.is_rollback)
+    completion = complete_file(
+        fleet,
+        layout,
+        state,
+        needs,
+        is_rollback=options.is_rollback,
+        listening_ports=target.setup.listening_ports,
+    )
     if failures := list(filter(None, (completion.failure, fleet.missing_key))):
         refuse_all([*completion.refusals, *failures])
     if target.setup.stack is not None:  # Only now is it known which packages store data.

@@ -48,12 +48,14 @@ class Circumstances(Struct, frozen=True, kw_only=True):
         binds: The kinds of server that the plan binds, such as `postgresql`.
         data_host: The host that has the servers' data. Without one, the first host gets them.
         is_isolated: Whether the services are isolated, by the file or by default.
+        outside_binds: The groups outside the project that the application binds, by bind.
     """
 
     ring: str = ""
     binds: tuple[str, ...] = ()
     data_host: Login | None = None
     is_isolated: bool = False
+    outside_binds: dict[str, str] = {}
 
 
 def name_owner(project: Project) -> str:
@@ -170,9 +172,10 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
 
 def _list_binds(project: Project, circumstances: Circumstances) -> list[str]:
     kinds = {kind: kind for kind in circumstances.binds}  # By the name of the bind.
-    if project.database and project.database not in kinds:
+    if project.database and project.database not in {*kinds, *circumstances.outside_binds}:
         kinds[URL_BIND] = project.database
-    return [f"{name}:{name_server(project, kind)}.default" for name, kind in kinds.items()]
+    groups = {name: f"{name_server(project, kind)}.default" for name, kind in kinds.items()}
+    return [f"{name}:{group}" for name, group in (groups | circumstances.outside_binds).items()]
 
 
 def _build_policy(project: Project) -> dict[str, Any]:

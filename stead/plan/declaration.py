@@ -7,10 +7,12 @@ member IDs, and `state.fleet.declaration` is the published declaration.
 from __future__ import annotations
 
 import json
+from typing import Final
 
 from stead.environments import FLEET_FILE, PRODUCTION
 from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import LOCAL_HOST, FleetFile
+from stead.hosts.login import Login
 from stead.plan.build_records import NO_RECORDS, Records
 from stead.plan.configuration import build_scopes
 from stead.plan.host_setup import HostSetup
@@ -34,6 +36,8 @@ from supervisor.fleet.core.declaration import (
 )
 from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.model.groups.config import hash_text
+
+REMOVED_HOSTS_MAX: Final = 20  # They are a part of the declaration, whose size is limited.
 
 
 def declare_as_written(fleet: FleetFile, state: RingState, setup: HostSetup) -> Declaration:
@@ -92,6 +96,7 @@ def build_declaration(
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
         former_hosts=list_former_hosts(layout, state),
         former_projects=previous.former_projects,
+        removed_hosts=_list_removed_hosts(fleet, state),
         project_backups=previous.project_backups,
         unstopped_hosts=previous.unstopped_hosts if unstopped is None else unstopped,
     )
@@ -132,6 +137,18 @@ def list_former_hosts(layout: Layout, state: RingState) -> tuple[str, ...]:
     # The ring forgets a host that is switched off, although that still has the ring key.
     once_listed = list_pinned(previous) | remaining.intersection(previous.former_hosts)
     return tuple(sorted(once_listed - list_pinned(layout)))
+
+
+def _list_removed_hosts(fleet: FleetFile, state: RingState) -> dict[str, float]:
+    """Return when a project's hosts have left it. The commands that do this record no commit."""
+    if fleet.owner == owners.FLEET_FILE:
+        return {}
+    previous = state.fleet.declaration
+    times = previous.removed_hosts | dict.fromkeys(previous.hosts, state.facts.now)
+    listed = {Login.parse(entry).label for entry in fleet.hosts}
+    removed = [entry for entry in times if Login.parse(entry).label not in listed]
+    newest = sorted(removed, key=times.__getitem__)[-REMOVED_HOSTS_MAX:]
+    return {entry: times[entry] for entry in newest}
 
 
 def build_sites(fleet: FleetFile) -> dict[str, DeclaredSite]:

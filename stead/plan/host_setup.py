@@ -26,6 +26,7 @@ class HostSetup(Struct, frozen=True, kw_only=True):
 
     member_ids: Mapping[str, str] = {}  # By the hosts' keys in the file.
     hostnames: Mapping[str, str] = {}  # Likewise, the names that they have or will have.
+    listening_ports: Mapping[str, frozenset[int]] = {}  # Of the surveyed hosts, by member ID.
     depot_url: str = ""
     depot_authority: str = ""  # The certificate of the CA that has signed the depot's.
     depot_host: str = ""  # The host that runs the depot, if the file does not choose one.

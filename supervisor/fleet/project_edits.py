@@ -38,6 +38,7 @@ from supervisor.fleet.core.owners import (
     name_application,
 )
 from supervisor.fleet.core.project_history import Command, Entry, build_refusal
+from supervisor.fleet.core.status_types import Checkout
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.fleet_view import FleetView, read_view
 from supervisor.fleet.group_validation import GroupCheck
@@ -120,7 +121,9 @@ async def roll_back(host: Host, request: RollBackProject, say: ProgressCallback)
         raise build_refusal(view.owner, target, cause)
     if not await edit.change_release(target.release):
         raise build_refusal(view.owner, target, "is no longer stored")
-    return replace(await edit.publish(config, Command.ROLLBACK, say), commit=target.commit)
+    source = target.checkout if project_history.has_same_settings(history, target) else None
+    result = await edit.publish(config, Command.ROLLBACK, say, source=source)
+    return replace(result, commit=target.commit)
 
 
 @handler()
@@ -146,7 +149,7 @@ def build_publication(
 ) -> PublishFleet:
     """Return the request for a declaration whose groups keep their configurations."""
     # The last checkout stays in the history, so that an outdated clone is still noticed.
-    checkouts = (entry.checkout for entry in reversed(view.document.history))
+    checkouts = (entry.checkout for entry in reversed(view.list_history()) if not entry.has_failed)
     return PublishFleet(
         by=request.by if request.is_remote else request.author or request.by,
         declaration=declaration,
@@ -241,8 +244,12 @@ class Edit:
         say: ProgressCallback,
         *,
         is_overlapping: bool = False,
+        source: Checkout | None = None,
     ) -> EditResult:
-        """Validate the application's new configuration against its release, and publish both."""
+        """Validate the application's new configuration against its release, and publish both.
+
+        `source` replaces the commit that a clone must include from now on.
+        """
         view, request = self._view, self._request
         verdict = await self._prepare_check(dumps(config)).run()
         changed = project_variables.list_changed_keys(self.config, read_table(verdict.config))
@@ -252,6 +259,8 @@ class Edit:
             build_publication(view, request, self.declaration, summary),
             groups={str(self.group): group},
         )
+        if source is not None:
+            publication = replace(publication, checkout=source)
         revision = await publish_checked(view.host, publication, say, command=command)
         return EditResult(revision=revision, release=str(self.spec.ident), changed=changed)
 

@@ -16,6 +16,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.apply.ring import Ring
 from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
+from stead.files.kept_settings import find_outside_binds, keep_settings
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.files.project_translation import Circumstances, get_server_role, translate
@@ -102,16 +103,24 @@ def translate_for_ring(
     checkout: ProjectDirectory, state: RingState, binds: tuple[str, ...]
 ) -> FleetFile:
     """Translate the file. `binds` has the names of the application's binds."""
+    service = checkout.project.service
+    entry = state.fleet.declaration.services.get(service)
+    declared = entry.parse() if entry is not None else None
+    outside = find_outside_binds(declared) if declared is not None else {}
     circumstances = Circumstances(
         ring=state.fleet.ring,
-        binds=tuple(sorted(BACKING_SERVICES.keys() & binds)),
+        binds=tuple(sorted((BACKING_SERVICES.keys() & binds) - outside.keys())),
+        outside_binds={name: group for name, group in outside.items() if name in binds},
         data_host=_find_data_host(checkout, state),
     )
     draft = translate(checkout.project, checkout.path, circumstances)
     is_isolated = choose_protection(draft, state).isolate
-    return translate(
+    fleet = translate(
         checkout.project, checkout.path, replace(circumstances, is_isolated=is_isolated)
     )
+    if declared is None:
+        return fleet
+    return fleet.with_specs({service: keep_settings(fleet.services[service].spec, declared)})
 
 
 def _find_data_host(checkout: ProjectDirectory, state: RingState) -> Login | None:

@@ -16,13 +16,14 @@ from msgspec.structs import replace
 from stead.apply.confirmation import has_terminal
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outdated_checkout import UndoPolicy, find_clone
+from stead.apply.outdated_checkout import Clone, UndoPolicy, find_clone
 from stead.apply.packages.building import BuildJob
 from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project import last_deployment, unfinished_restore
+from stead.cli.project.checkout_checks import confirm_takeover, refuse_unversioned_sources
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
 from stead.cli.project.first_plan import review_first_plan
@@ -111,9 +112,10 @@ def deploy(
             state = _declare_backups(checkout, target, options, state)
         change.review(state)
         change.accept_outdated_data(target.ring, state)
-        if not state.fleet.revision and adjust is None:
-            checkout.save()  # If the build stops, its advice needs the hosts.
-            options = replace(options, clone=find_clone(path, undo_policy))
+        if command == Command.UP:
+            options = replace(
+                options, clone=_accept_checkout(checkout, state, options, undo_policy)
+            )
         clone = options.clone
         if hosts.keeps_releases:
             options, binds = _pin_running_releases(checkout, options, state, change.lost_data)
@@ -142,13 +144,8 @@ def deploy(
             state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
-            if adjust is None and change.lost_data:
-                publishing = replace(options, wait_s=0)
-                _apply_with_required_values(checkout, target, fleet, publishing, state)
-                accept_missing_data(target.ring, change.lost_data, options.wait_s)
-                apply_to_target(target, fleet, replace(options, rotated_secrets=()))
-            else:
-                _apply_with_required_values(checkout, target, fleet, options, state)
+            abandoned = change.lost_data if adjust is None else ()
+            _apply(checkout, target, fleet, options, state, abandoned)
         except SteadError:
             _save_published_hosts(checkout, target, fleet, state)
             raise
@@ -161,6 +158,20 @@ def deploy(
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, deployed)
+
+
+def _accept_checkout(
+    checkout: ProjectDirectory, state: RingState, options: ApplyOptions, undo_policy: UndoPolicy
+) -> Clone | None:
+    """Create `stead.toml` if it is new, and return the clone from which `stead up` deploys."""
+    confirm_takeover(checkout, state.fleet, yes=options.yes)
+    clone = options.clone
+    if not (state.fleet.revision and checkout.previous_text):
+        checkout.save()  # If the build stops, its advice needs the hosts.
+        clone = find_clone(str(checkout.path / PROJECT_FILE), undo_policy)
+    if undo_policy is UndoPolicy.REFUSE:
+        refuse_unversioned_sources(clone, state.fleet)
+    return clone
 
 
 def _declare_backups(
@@ -202,6 +213,23 @@ def _pin_running_releases(
     spec = state.get_group(project.group).spec or declaration.services[project.service].spec
     binds = tuple(bind.name for bind in parse_spec(spec).binds)
     return replace(options, clone=None, builds=replace(options.builds, pinned=pinned)), binds
+
+
+def _apply(
+    checkout: ProjectDirectory,
+    target: Target,
+    fleet: FleetFile,
+    options: ApplyOptions,
+    state: RingState,
+    abandoned: tuple[str, ...],
+) -> None:
+    """Apply the file. The `abandoned` services start without the data that a lost host has."""
+    if not abandoned:
+        _apply_with_required_values(checkout, target, fleet, options, state)
+        return
+    _apply_with_required_values(checkout, target, fleet, replace(options, wait_s=0), state)
+    accept_missing_data(target.ring, abandoned, options.wait_s)
+    apply_to_target(target, fleet, replace(options, rotated_secrets=()))
 
 
 def _apply_with_required_values(

@@ -18,6 +18,7 @@ from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone
 from stead.apply.ring import Ring
 from stead.cli.project import host_reset, last_deployment
+from stead.cli.project.checkout_checks import refuse_removed_hosts
 from stead.cli.project.connecting import find_ring_name
 from stead.cli.project.data_checks import refuse_reverted_data, refuse_split_data
 from stead.cli.project.failed_recovery import undoing_failure
@@ -96,6 +97,10 @@ class HostChange:
             if self._options.keeps_releases and not self._has_stopped_member():
                 self._require_running(declaration)
             return
+        if not self._force:
+            is_named = self._options.is_restore or "hosts" in self._checkout.changed_keys
+            named = self._project.hosts if is_named and not self._options.keeps_releases else ()
+            refuse_removed_hosts(self._checkout, declaration, (*named, *self._options.added))
         if declaration.hosts.keys() != set(connections.entries) or self._options.removed:
             connections.contact = contact
             self.review(connections.read_state(contact))

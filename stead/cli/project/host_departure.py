@@ -54,9 +54,10 @@ FAILURE_DETECTION_TIMEOUT_S: Final = 30.0  # The ring needs some seconds to noti
 
 
 class HostOptions(Struct, frozen=True, kw_only=True):
-    """What the command line says about hosts. `removed` has those that `host remove` names."""
+    """What the command line says about hosts. `host add` and `host remove` name theirs."""
 
     keeps_releases: bool = False  # Whether the command only changes hosts, and builds nothing.
+    added: tuple[Login, ...] = ()
     removed: tuple[Login, ...] = ()
     listed_labels: tuple[str, ...] = ()  # The hosts of stead.toml before that command.
     forgets: bool = False

@@ -193,7 +193,9 @@ def add_host(
     )
     checkout = project_directory.find_project(environment, {"hosts": list(map(str, logins))})
     if uses_fleet_engine():
-        changes = host_departure.HostOptions(keeps_releases=True, job_wait_s=wait_s)
+        changes = host_departure.HostOptions(
+            keeps_releases=True, added=tuple(map(Login.parse, hosts)), job_wait_s=wait_s
+        )
         options = build_options(BuildOptions(), yes=yes)
         result = deploy(checkout, options, force=force, command="host add", hosts=changes)
         show_result(result, as_json=as_json)

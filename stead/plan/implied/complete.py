@@ -84,6 +84,7 @@ def complete_file(
     *,
     is_rollback: bool = False,
     hostnames: Mapping[str, str] | None = None,
+    listening_ports: Mapping[str, frozenset[int]] | None = None,
 ) -> Completion:
     """Return the complete file.
 
@@ -105,7 +106,9 @@ def complete_file(
     fleet = process_hosts.resolve(fleet, is_rollback=is_rollback)
     fleet, proxy_settings = split_proxy_settings(fleet, state)
     hosts = placement.place_services(layout, state)
-    inputs = Inputs(fleet=fleet, state=state, needs=needs, hosts=hosts)
+    inputs = Inputs(
+        fleet=fleet, state=state, needs=needs, hosts=hosts, listening_ports=listening_ports or {}
+    )
     refusals += find_rename_errors(inputs)
     choices = () if is_rollback else _find_open_choices(inputs, proxy_settings)
     if lines := [*find_data_lines(inputs), *choices]:

@@ -78,6 +78,8 @@ def _list_taken_ports(
     taken = {port for other, port in used.items() if inputs.may_share_host(name, other)}
     if _may_have_proxy(inputs, name):
         taken.update(PROXY_PORTS)
+    for member_id in inputs.hosts[name]:  # A host may run programs that Stead does not manage.
+        taken |= inputs.listening_ports.get(member_id, frozenset())
     # Visitors know a public port, so it gives way only to a service on the same host.
     foreign = set() if is_public else inputs.state.list_foreign_services()
     for claim in inputs.state.fleet.claims:

@@ -68,6 +68,7 @@ class Inputs(Struct, frozen=True, kw_only=True):
     state: RingState
     needs: Mapping[str, PackageNeeds]
     hosts: Mapping[str, set[str]]
+    listening_ports: Mapping[str, frozenset[int]] = {}  # By member ID, as far as they are known.
 
     def get_group(self, service: str) -> str:
         return str(self.fleet.services[service].spec.service_group)

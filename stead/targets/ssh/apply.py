@@ -143,6 +143,10 @@ def open_target(
     failures = [error for key, error in connections.failures.items() if key in connections.logins]
     result = HostSetup(
         member_ids=member_ids,
+        listening_ports={
+            member_ids[entry]: setup.surveys[entry].system.listening_ports
+            for entry in member_ids.keys() & setup.surveys.keys()
+        },
         depot_url=setup.depot.url if setup.depot else "",
         depot_authority=setup.depot.authority if setup.depot else "",
         depot_host=setup.depot_host if has_chosen_depot else "",

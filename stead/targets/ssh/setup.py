@@ -72,11 +72,13 @@ class Setup:
     def survey(self) -> None:
         """Inspect the hosts, and raise an error if the file must not be applied to them."""
         self.connections.try_each(self.survey_host)
+        is_project = self.fleet.owner != FLEET_FILE
+        # A fleet file can give the proxy other ports, or replace the service that has them.
+        needs_web_ports = is_project and bool(self.fleet.domains)
         for entry, survey in self.surveys.items():
             login = self.connections.logins[entry]
-            check_host_requirements(login, survey.system, runs_services=True, web=False)
+            check_host_requirements(login, survey.system, runs_services=True, web=needs_web_ports)
         setup_rules.check_versions(self.surveys)
-        is_project = self.fleet.owner != FLEET_FILE
         setup_rules.check_membership(self.fleet.name, self.surveys, admits_standalone=is_project)
         setup_rules.check_removed_hosts(self.fleet.name, self.surveys)
         setup_rules.check_replaced_keys(self.surveys)

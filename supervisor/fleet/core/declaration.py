@@ -273,6 +273,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     project_backups: DeclaredBackups = DeclaredBackups()  # Those of the project at that time.
     # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
     unstopped_hosts: tuple[str, ...] = ()
+    # The Unix time at which each entry has left a project, so that an older clone cannot add it.
+    removed_hosts: dict[str, float] = {}
 
     @property
     def chooses_addresses(self) -> bool:

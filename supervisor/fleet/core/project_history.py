@@ -112,6 +112,12 @@ def list_states(history: Sequence[Entry]) -> list[Entry]:
     return [entry for entry in history if not entry.has_failed]
 
 
+def has_same_settings(history: Sequence[Entry], target: Entry) -> bool:
+    """Return whether only the code and the variables have changed since a state."""
+    later = (entry for entry in list_states(history) if entry.number > target.number)
+    return all(REVERTIBLE.issuperset(entry.aspects) for entry in later)
+
+
 def append(
     history: Sequence[Entry], new: Entry, changed_keys: Sequence[str] | None
 ) -> tuple[Entry, ...]:

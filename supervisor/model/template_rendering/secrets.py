@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
+from hart.config.redacted import redact_url_passwords
 from hart.config.schema_messages import name
 from hart.config.secret_reference import Path, SecretValue
 from steadlib.errors import InputError
@@ -71,7 +72,12 @@ def make_redactor(
         for configuration in configurations
         for text, key in map_undeclared_texts(configuration).items()
     }
-    return lambda text: redactor.redact(redact_secrets(text, secrets), undeclared_values)
+
+    def redact(text: str) -> str:
+        text = redactor.redact(redact_secrets(text, secrets), undeclared_values)
+        return str(redact_url_passwords(text))  # A program may print a secret URL in another form.
+
+    return redact
 
 
 def copy_redacted_error(error: InputError, redact: Callable[[str], str]) -> InputError:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from supervisor.base.journal.redaction import Redactor
+from supervisor.model.template_rendering.secrets import make_redactor
 from supervisor.service.last_failure import (
     FAILED_START_MAX,
     append_failure_cause,
@@ -128,3 +131,10 @@ def test_the_last_output_does_not_explain_an_oom_kill() -> None:
         append_failure_cause("killed", conflict="", last_lines=["listening"], out_of_memory=True)
         == "killed"
     )
+
+
+def test_the_password_of_a_secret_url_is_hidden_in_another_form_of_it() -> None:
+    secret = "postgres://shop:hunter2@db/shop"
+    service = SimpleNamespace(prepared=None, cfg=None, known_secret_texts=[secret])
+    redact = make_redactor(service, Redactor())
+    assert "hunter2" not in redact("cannot open postgresql+psycopg://shop:hunter2@db/shop")

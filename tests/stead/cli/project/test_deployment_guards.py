@@ -1,11 +1,14 @@
 """What makes a project's deployment fail, and what cannot hold up its rollback."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.files.project_directory import find_project
 from stead.plan.ring_state import RingState
 from steadlib.errors import ConflictError
+from supervisor.fleet.core.status_types import Checkout
 from supervisor.fleet.planning_messages import InspectRing
 from tests.support.sim.fleet.owners import read_state
 from tests.support.sim.fleet.projects import GOOD, NEWER, shop
@@ -65,3 +68,19 @@ def test_a_lost_host_delays_neither_variables_nor_a_rollback_and_catches_up(shop
 
     lost.power_on()
     shop.fleet.until("the host has caught up", lambda: lost.serves("shop", word="alone"))
+
+
+@pytest.mark.parametrize(("domain", "required"), [("shop.example.org", "a"), ("new.test", "b")])
+def test_a_rollback_releases_a_commit_unless_its_settings_stay(shop, monkeypatch, domain, required):
+    for commit, release, name in (("a", GOOD, "shop.example.org"), ("b", NEWER, domain)):
+        source = Checkout(
+            by="ann", commit=commit * 40, committed_at=0, dirty=False, file_hash="0" * 64
+        )
+        clone = Mock(checkout=source, **{"describe_reverted_changes.return_value": []})
+        clone.with_sources.return_value = clone
+        monkeypatch.setattr("stead.apply.outdated_checkout.find_clone", Mock(return_value=clone))
+        shop.up(release, domain=name)
+
+    shop.run("rollback", "1")
+
+    assert read_state(shop.host, "shop").history[-1].checkout.commit == required * 40
