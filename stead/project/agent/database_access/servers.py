@@ -20,12 +20,15 @@ from stead.hosts.database.operations import (
 )
 from stead.hosts.protocol import CHUNK_SIZE
 from stead.project.agent import group_state
+from stead.project.agent.projects import read_applied_config
+from stead.project.agent.secret_store import read_group_secrets
 from stead.project.agent_protocol.database_operations import (
     CheckDumpable,
     DescribePostgresql,
     FindReleaseForData,
     PostgresqlRelease,
 )
+from stead.project.agent_protocol.operations import ReadConfig
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import databases
 from supervisor.backups.backup_manifest import GroupSettings
@@ -66,8 +69,10 @@ def check_dumpable(request: CheckDumpable) -> None:
 
 def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
     server, bound = BACKING_SERVICES[request.kind], request.bound
-    name = bound.group if bound else f"{request.service}-{request.kind}.default"
-    group = group_state.export_group(name)
+    if bound:
+        group = read_usable_settings(bound.group)
+    else:
+        group = group_state.export_group(f"{request.service}-{request.kind}.default")
     port = group.config.get("port", server.port)
     if bound:
         password = find_bound_password(request.kind, bound, group)
@@ -76,6 +81,15 @@ def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
     generated = group.secrets.get(server.password_key, "")
     password = generated if login.literal is None else login.literal
     return DatabaseLogin(port, password, login.user, login.database)
+
+
+def read_usable_settings(group: str) -> GroupSettings:
+    """Return a group's settings without the secrets that only other hosts can read.
+
+    After the loss of a host, these include the values that have been replaced.
+    """
+    secrets, _unreadable = read_group_secrets(group)
+    return GroupSettings(config=read_applied_config(ReadConfig(group)), secrets=secrets)
 
 
 def find_bound_password(kind: str, bound: BoundDatabase, group: GroupSettings) -> str:
