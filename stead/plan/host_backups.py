@@ -12,13 +12,15 @@ from collections.abc import Collection, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from stead.files.backup_and_data_settings import format_location
+from stead.files.backup_and_data_settings import format_location, name_directory
 from stead.plan.former_backups import find_former_backups
 from stead.plan.lines import PlanLine, plan_risk
 from stead.plan.placement import list_unlisted_ids, place_services
 from stead.plan.ring_state import RingState
 from steadlib.listing import summarize_names
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.backups.backup_state import HOST_PLACE
 from supervisor.model.backups.source_paths import is_on_hosts
 
@@ -73,6 +75,19 @@ def find_writers(state: RingState, service: str, place: str) -> dict[str, str]:
             if state.members[host].may_run_oldest_version:
                 writers[host] = ""
     return {host: writers[host] for host in sorted(writers) if host in state.members}
+
+
+def list_earlier_directories(state: RingState, service: str) -> list[str]:
+    """Return the places on the hosts that a project may have used before its `backup-to`.
+
+    Its key is the same at each of them. The default one may have the backups of Stead 0.5.0.
+    """
+    if state.owner == FLEET_FILE:
+        return []
+    places = {f"{DEFAULT_LOCATION}/{name_directory(state.backup_name)}"}
+    for stores in filter(None, state.fleet.written_stores.values()):
+        places.update(stores.get(service, {}))
+    return sorted(places - {HOST_PLACE, state.fleet.declaration.backups.place})
 
 
 def list_lost_backups(state: RingState, leaving_ids: Collection[str]) -> list[LostBackups]:

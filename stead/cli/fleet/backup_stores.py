@@ -10,7 +10,8 @@ backups to their own disk or to a directory.
 A host has the key only for its own services. For any other store at `backup-to`, the command
 derives the key of that one service from the fleet's backup key.
 
-A fleet that has taken over a project also has that project's stores, with the project's key.
+A fleet that has taken over a project also has that project's stores, with the project's key. A
+project has those in the directories that it has used before its present `backup-to`.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ from stead.apply.ring import Ring
 from stead.hosts.backup_access import read_bucket_credentials
 from stead.plan import placement
 from stead.plan.former_backups import find_former_backups
-from stead.plan.host_backups import find_writers
+from stead.plan.host_backups import find_writers, list_earlier_directories
 from stead.plan.ring_state import RingState
 from stead.targets.ssh.client import SshClient
 from steadlib.cli.console import say
-from steadlib.errors import ErrorCode, SteadError, UnavailableError, UsageError
+from steadlib.errors import DeniedError, ErrorCode, SteadError, UnavailableError, UsageError
 from supervisor.backups.newest_backup import SHORT_ID_LENGTH
 from supervisor.base import clock
 from supervisor.base.control.messages import Request
@@ -177,8 +178,15 @@ class StoreFinder:
             is_declared = name.name in self._state.fleet.declaration.services
             if place and (name.name in self._backups.services or not is_declared or index):
                 self._search_location(_build_source(name, place), skipped)
+            self._search_earlier_directories(name)
             self._search_former_project(name)
         return self._search
+
+    def _search_earlier_directories(self, name: FormerName) -> None:
+        places = list_earlier_directories(self._state, name.name)
+        if places and (key := find_fleet_key(self._ring, self._state)):
+            for place in places:
+                self._search_location(replace(_build_source(name, place), key=key), ())
 
     def _search_former_project(self, name: FormerName) -> None:
         former = find_former_backups(self._state.fleet.declaration)
@@ -265,7 +273,10 @@ class StoreFinder:
                 source = self._add_access(source, host)
                 contents = read_source(self._ring, host, source)
         except SteadError as error:
-            self._search.errors.append(error)
+            # An earlier place may have the backups of a namesake, with another key.
+            is_earlier = source.place not in (HOST_PLACE, self._backups.place)
+            if not (is_earlier and isinstance(error, DeniedError)):
+                self._search.errors.append(error)
             return
         if contents.catalog != Catalog():
             self._found.add((contents.repository_id, source.until))

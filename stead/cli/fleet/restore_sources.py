@@ -54,7 +54,7 @@ from stead.files.destination import read_fleet
 from stead.files.env_option import Selector
 from stead.files.fleet_file import LOCAL_RING, FleetFile
 from stead.plan.former_backups import find_former_backups
-from stead.plan.host_backups import find_writers
+from stead.plan.host_backups import find_writers, list_earlier_directories
 from stead.plan.ring_state import RingState
 from steadlib.errors import (
     ConflictError,
@@ -290,7 +290,11 @@ class _Sources:
             return None
         if has_separate_data(state, wish.service) and not wish.backup_id:
             return None
-        has_past = len(names) > 1 or find_former_backups(state.fleet.declaration) is not None
+        has_past = (
+            len(names) > 1
+            or find_former_backups(state.fleet.declaration) is not None
+            or bool(list_earlier_directories(state, wish.service))
+        )
         if not (has_past or (is_on_hosts(status.place) and len(state.members) > 1)):
             return None
         catalogs = fetch_catalogs(ring, state, wish.service, first_host=wish.host)

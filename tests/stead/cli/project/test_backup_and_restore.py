@@ -264,6 +264,21 @@ def test_a_restore_is_undone(project):
     assert list_data(project.host, "shop") == {"1", "2"}
 
 
+def test_a_backup_from_before_a_change_of_the_location_is_restored(project, environ):
+    environ |= BACKUP_KEY
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.location = LOCATION
+    project.up()
+    project.write("2")
+
+    assert project.back_up() != backup_id
+    project.run("restore", backup_id, "--yes")
+
+    assert list_data(project.host, "shop") == {"1"}
+
+
 def test_a_stopped_project_is_backed_up_and_restored(project):
     project.up()
     project.write("1")
