@@ -9,7 +9,7 @@ from hart.config.secret_reference import reference_in
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import read_server_login
 from stead.agent.channel import Channel
-from stead.agent.group_settings import export_group
+from stead.agent.group_settings import read_config, read_secrets
 from stead.hosts.database.operations import (
     BoundDatabase,
     DatabaseLogin,
@@ -31,9 +31,18 @@ def get_login(request: GetDatabaseLogin) -> DatabaseLogin:
 
 
 def read_login(kind: str, bound: BoundDatabase) -> DatabaseLogin:
-    group = export_group(bound.group)
+    group = read_usable_settings(bound.group)
     port = group.config.get("port", BACKING_SERVICES[kind].port)
     return DatabaseLogin(port, find_bound_password(kind, bound, group), bound.user, bound.database)
+
+
+def read_usable_settings(group: str) -> GroupSettings:
+    """Return a group's settings without the secrets that only other hosts can read.
+
+    After the loss of a host, these include the values that have been replaced.
+    """
+    secrets, _unreadable = read_secrets(group)
+    return GroupSettings(config=read_config(group), secrets=secrets)
 
 
 def find_bound_password(kind: str, bound: BoundDatabase, group: GroupSettings) -> str:

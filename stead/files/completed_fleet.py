@@ -20,7 +20,7 @@ from steadlib.messages import from_plain
 from supervisor.fleet.core.declaration import DeclaredBackups, ServiceChoices
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.service_backup_record import ServiceRecord
-from supervisor.model.backups.tasks import NewestBackup
+from supervisor.model.backups.tasks import Location, NewestBackup
 from supervisor.model.secrets.webhook import SECRETS_GROUP
 
 
@@ -31,11 +31,14 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
     implied_secrets: tuple[str, ...] = ()  # The names of the secrets that no [secret] table has.
     # The values of the secrets for backups, by name.
     provided_values: dict[str, str] = field(default_factory=dict)
+    # By service, if this command provides its key.
+    locations: dict[str, Location] = field(default_factory=dict)
     # By service, if the ring may have lost something of it.
     saved: dict[str, NewestBackup] = field(default_factory=dict)
     unread_backups: tuple[str, ...] = ()  # The services whose backups no host could be asked for.
     # A rename that lacks the backup key is refused later, together with all else that it lacks.
     missing_key: SteadError | None = None
+    exposed_secrets: tuple[str, ...] = ()  # They get new values, and not those in the backups.
     restored_services: tuple[str, ...] = ()  # Those whose data this apply replaces.
     # By group, the variables that replace those which a project has in the ring.
     restored_variables: dict[str, dict[str, object]] = field(default_factory=dict)
@@ -53,6 +56,8 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
 
     def find_saved_value(self, secret: str) -> str | None:
         """Return the value that a secret has in the newest backup that contains it."""
+        if secret in self.exposed_secrets:
+            return None
         for name, backup in sorted(self.saved.items(), key=lambda item: -item[1].at):
             group = str(self.services[name].spec.service_group)
             values = {group: backup.group.secrets, SECRETS_GROUP: backup.group.alerts}

@@ -48,7 +48,7 @@ DIRECTORY_TYPE = click.Path(path_type=Path, file_okay=False)
     "--copy-to",
     type=DIRECTORY_TYPE,
     metavar="DIR",
-    help="Afterwards, download all backups, encrypted, to DIR/SERVICE on this machine.",
+    help="Afterwards, download all backups, encrypted, to DIR/NAME.project on this machine.",
 )
 @click.option(
     "--from",
@@ -238,7 +238,7 @@ def parse_target(at: str | None, before_release: str | None) -> float | None:
     return None
 
 
-def find_other_environment(project: Project, name: str) -> Project:
+def require_other_environment(project: Project, name: str) -> None:
     source = click.get_current_context().get_parameter_source("environment")
     if name in ("", project.environment) or source is click.core.ParameterSource.DEFAULT:
         raise UsageError(
@@ -246,4 +246,3 @@ def find_other_environment(project: Project, name: str) -> Project:
             "requires --env with another environment, whose data is replaced",
             next="name both, as in: stead restore --env staging --from-env production",
         )
-    return project_directory.find_project(name).project

@@ -16,15 +16,17 @@ from msgspec.structs import replace
 from stead.apply.confirmation import has_terminal
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
-from stead.apply.outdated_checkout import UndoPolicy, find_clone
+from stead.apply.outdated_checkout import Clone, UndoPolicy, find_clone
 from stead.apply.packages.building import BuildJob
 from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
-from stead.cli.project import unfinished_restore
+from stead.cli.project import last_deployment, unfinished_restore
+from stead.cli.project.checkout_checks import confirm_takeover, refuse_unversioned_sources
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
+from stead.cli.project.first_plan import review_first_plan
 from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
@@ -50,6 +52,7 @@ from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
+lazy from stead.cli.project.data_move import bring_combined_backups
 
 # What a command does once the hosts are set up. It returns the file and the options to apply.
 type Adjustment = Callable[
@@ -95,6 +98,8 @@ def deploy(
         connections.command_title = f"`stead {command}` of {project.service}"
         change = HostChange(checkout, connections, hosts, yes=options.yes, force=force)
         change.prepare(options)
+        if command == Command.UP:
+            options = replace(options, builds=review_first_plan(checkout, connections, builds))
         setup = Setup(connections, assume_yes=options.yes)
         target = open_target(setup, options, store_ring_key=None)
         assert isinstance(target, Target)  # Only a dry run has none.
@@ -106,9 +111,11 @@ def deploy(
         if is_restore and is_converting(state) and has_same_hosts:
             state = _declare_backups(checkout, target, options, state)
         change.review(state)
-        if not state.fleet.revision and adjust is None:
-            checkout.save()  # If the build stops, its advice needs the hosts.
-            options = replace(options, clone=find_clone(path, undo_policy))
+        change.accept_outdated_data(target.ring, state)
+        if command == Command.UP:
+            options = replace(
+                options, clone=_accept_checkout(checkout, state, options, undo_policy)
+            )
         clone = options.clone
         if hosts.keeps_releases:
             options, binds = _pin_running_releases(checkout, options, state, change.lost_data)
@@ -125,6 +132,8 @@ def deploy(
                 refuse_reverted_settings(clone, plan)
             change.end_jobs(plan)
             back_up_before_upgrade(target.ring, plan)
+            if change.departure is not None:
+                bring_combined_backups(target, fleet, plan.state)
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
@@ -134,23 +143,34 @@ def deploy(
             state = target.ring.fetch_state()
         connections.fleet = target.machines.fleet = fleet = change.add_unstopped_hosts(fleet)
         try:
-            if adjust is None and change.lost_data:
-                publishing = replace(options, wait_s=0)
-                _apply_with_required_values(checkout, target, fleet, publishing, state)
-                accept_missing_data(target.ring, change.lost_data, options.wait_s)
-                apply_to_target(target, fleet, replace(options, rotated_secrets=()))
-            else:
-                _apply_with_required_values(checkout, target, fleet, options, state)
+            abandoned = change.lost_data if adjust is None else ()
+            _apply(checkout, target, fleet, options, state, abandoned)
         except SteadError:
             _save_published_hosts(checkout, target, fleet, state)
             raise
         checkout.save()
         watch_first_starts(project, connections, target.ring, state)
+        deployed = target.ring.send(GetFleet())
+        last_deployment.record(checkout, deployed)
         change.finish(state)
         if adjust is None:
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
-        return _build_result(checkout, fleet, target.ring.send(GetFleet()))
+        return _build_result(checkout, fleet, deployed)
+
+
+def _accept_checkout(
+    checkout: ProjectDirectory, state: RingState, options: ApplyOptions, undo_policy: UndoPolicy
+) -> Clone | None:
+    """Create `stead.toml` if it is new, and return the clone from which `stead up` deploys."""
+    confirm_takeover(checkout, state.fleet, yes=options.yes)
+    clone = options.clone
+    if not (state.fleet.revision and checkout.previous_text):
+        checkout.save()  # If the build stops, its advice needs the hosts.
+        clone = find_clone(str(checkout.path / PROJECT_FILE), undo_policy)
+    if undo_policy is UndoPolicy.REFUSE:
+        refuse_unversioned_sources(clone, state.fleet)
+    return clone
 
 
 def _declare_backups(
@@ -192,6 +212,23 @@ def _pin_running_releases(
     spec = state.get_group(project.group).spec or declaration.services[project.service].spec
     binds = tuple(bind.name for bind in parse_spec(spec).binds)
     return replace(options, clone=None, builds=replace(options.builds, pinned=pinned)), binds
+
+
+def _apply(
+    checkout: ProjectDirectory,
+    target: Target,
+    fleet: FleetFile,
+    options: ApplyOptions,
+    state: RingState,
+    abandoned: tuple[str, ...],
+) -> None:
+    """Apply the file. The `abandoned` services start without the data that a lost host has."""
+    if not abandoned:
+        _apply_with_required_values(checkout, target, fleet, options, state)
+        return
+    _apply_with_required_values(checkout, target, fleet, replace(options, wait_s=0), state)
+    accept_missing_data(target.ring, abandoned, options.wait_s)
+    apply_to_target(target, fleet, replace(options, rotated_secrets=()))
 
 
 def _apply_with_required_values(

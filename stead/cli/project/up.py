@@ -178,7 +178,9 @@ def add_host(
         [*project_directory.find_project(environment).project.hosts, *map(Login.parse, hosts)]
     )
     checkout = project_directory.find_project(environment, {"hosts": list(map(str, logins))})
-    changes = host_departure.HostOptions(keeps_releases=True, job_wait_s=wait_s)
+    changes = host_departure.HostOptions(
+        keeps_releases=True, added=tuple(map(Login.parse, hosts)), job_wait_s=wait_s
+    )
     options = build_options(BuildOptions(), yes=yes)
     result = deploy(checkout, options, force=force, command="host add", hosts=changes)
     show_result(result, as_json=as_json)

@@ -228,6 +228,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     selector: str = ""  # The value of `--env` with which commands reach this fleet, if any.
     services: dict[str, DeclaredService] = {}
     hosts: dict[str, DeclaredHost] = {}  # By their keys in the file.
+    # The ring addresses that a project's file states, by label. A host may have fallen back since.
+    stated_addresses: dict[str, str] = {}
     roles: dict[str, dict[str, object]] = {}  # The [role] tables.
     depot_url: str = ""
     depot_authority: str = ""  # The PEM certificate that hosts trust for that depot alone.
@@ -268,8 +270,11 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
     former_projects: tuple[str, ...] = ()  # The owners that the fleet file has taken over.
+    project_backups: DeclaredBackups = DeclaredBackups()  # Those of the project at that time.
     # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.
     unstopped_hosts: tuple[str, ...] = ()
+    # The Unix time at which each entry has left a project, so that an older clone cannot add it.
+    removed_hosts: dict[str, float] = {}
 
     @property
     def chooses_addresses(self) -> bool:

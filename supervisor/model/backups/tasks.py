@@ -110,7 +110,7 @@ class SavedGroup(Struct, frozen=True, kw_only=True):
     release: str = ""
     alerts: dict[str, str] = {}  # The secrets of the ring's webhook.
     record: dict[str, Any] = {}  # What the fleet's declaration records about the service.
-    config: str = ""  # The TOML of a project's application, whose file lacks its variables.
+    config: str = ""  # The TOML of a project's service, whose file lacks its variables.
     file_keys: tuple[tuple[str, ...], ...] = ()  # The keys in it that are no variables.
 
 
@@ -158,6 +158,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     test: bool = False
     may_expire: bool = True
     is_interim: bool = False  # See `Snapshot` in backups/snapshots.py.
+    is_trial: bool = False  # Whether it only tries a location, and keeps no key and no state.
     needs_dump: bool = False  # Whether it is copied to a host that lacks PostgreSQL's log.
     saved: float = 0.0
     saved_generation: int = 0
