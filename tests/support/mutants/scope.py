@@ -50,7 +50,6 @@ TESTS = (
     "tests/depot/test_channel_state.py",
     "tests/depot/client/signed_channels",
     "tests/supervisor/ring/lock",
-    "tests/stead/project/backups",
     *(
         f"tests/supervisor/backups/test_{name}.py"
         for name in ("snapshots_and_retention", "log_catalog", "restore_choice")
