@@ -4,9 +4,10 @@ import pytest
 
 from hart.config.dotenv import LineProblem
 from stead.files import variables
+from stead.files.variables import SET_VARIABLES_MAX
 from steadlib.errors import FormatError, LimitError, UsageError
-from steadlib.limits import SET_VARIABLES_MAX
-from supervisor.model.secrets.versions import choose_next_version
+from supervisor.gossip.records.records import RING_DOCUMENTS
+from supervisor.model.secrets.versions import KEPT_VALUES, choose_next_version
 
 
 def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
@@ -97,8 +98,10 @@ def test_secret_version_increases_even_if_clock_goes_backward() -> None:
     assert choose_next_version(["env.KEY", "env.KEY.v9000"], now_s=7.0) == 9001
 
 
-def test_the_number_of_variables_is_limited() -> None:
+def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None:
     values = {f"env.V{number}": "x" for number in range(SET_VARIABLES_MAX)}
     variables.validate_values(values)
     with pytest.raises(LimitError):
         variables.validate_values({**values, "env.MORE": "x"})
+    # The ring stores one document per value: the kept ones, the current one and a new one.
+    assert SET_VARIABLES_MAX * (KEPT_VALUES + 2) < RING_DOCUMENTS

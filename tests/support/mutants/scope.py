@@ -28,7 +28,6 @@ SOURCES = (
     "supervisor/backups/log_catalog.py",
     "supervisor/backups/*retention.py",
     "supervisor/backups/newest_backup.py",
-    "stead/project/backups/lineage.py",
     "supervisor/backups/restore_choice.py",
 )
 

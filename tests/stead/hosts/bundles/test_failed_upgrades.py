@@ -12,9 +12,6 @@ from stead.hosts.bundles.builds import Builds
 from stead.hosts.preflight import Survey
 from stead.targets.ssh import apply
 from steadlib.errors import BuildError, UnavailableError
-from tests.support.projects.fake_deployments import ring
-
-__all__ = ["ring"]  # Fixtures.
 
 OLDER, CURRENT = "20260101000000", "20260202000000"
 
