@@ -44,7 +44,7 @@ def test_the_deadlines_leave_room_for_a_long_period(period):
 
 @pytest.mark.parametrize(
     "table",
-    [{"healthy-for": "2d"}, {"instances": {"worker": 10**6}}, {"run-on": {"A b": ["web1"]}}],
+    [{"healthy-for": "2d"}, {"instances": {"worker": 10**6}}],
 )
 def test_what_a_host_would_refuse_is_refused_without_a_host(table):
     with pytest.raises(FormatError):

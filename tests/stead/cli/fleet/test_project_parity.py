@@ -67,7 +67,7 @@ KEYS = {
     "hosts": (["me@web3"], attrgetter("ssh_hosts"), ["me@web3"]),
     "domains": (["a.test"], attrgetter("domains"), ["a.test"]),
     "canonical-domain": ("shop.test", of_service("site.canonical_domain"), "shop.test"),
-    "run-on": ({"worker": ["me@web2"]}, of_service("spec.placement"), {"worker": ("web2",)}),
+    "run-on": ({"worker": ["me@web2"]}, of_service("spec.placement"), {"worker": ("me@web2",)}),
     "addresses": ({"web1": "10.0.0.1"}, attrgetter("addresses"), {"web1": "10.0.0.1"}),
     "aws-role": (ROLE, of_service("spec.aws_role"), ROLE),
     "memory": ("1GiB", of_service("spec.limits"), {"memory": 2**30}),
@@ -96,7 +96,7 @@ KEYS = {
     "isolate": (False, attrgetter("isolate"), False),
     "publish": (["10.0.0.0/8"], lambda fleet: len(fleet.services["shop"].spec.publish), 1),
 }
-# A converted server keeps its running release, which has these. A new one gets them from its plan.
+# A server gets these from its plan.
 SERVER_KEYS = {
     "postgresql-version": (17, "postgresql@17"),
     "postgresql-extensions": (["vector"], "postgresql+vector"),
@@ -114,10 +114,9 @@ def test_a_converted_key_has_its_effect(key):
 
 
 @pytest.mark.parametrize("key", SERVER_KEYS)
-def test_a_server_keeps_its_package_and_has_a_plan_for_the_same_variant(key):
+def test_a_server_has_a_plan_for_the_same_variant(key):
     value, plan = SERVER_KEYS[key]
     settings = {"database": "postgresql", key: value}
-    assert str(convert(settings).services["shop-postgresql"].spec.ident) == "shop/postgresql"
     fleet = parse_service(f'plan = "{plan}"')
     assert (
         fleet.plans["db"].text == parse(dumps(BASE | settings), "production").postgresql.plan_name

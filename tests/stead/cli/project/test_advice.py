@@ -18,6 +18,9 @@ def test_a_usage_error_in_staging_suggests_no_command_for_production(
     command, tmp_path, monkeypatch
 ):
     monkeypatch.chdir(tmp_path)
+    (tmp_path / "stead.toml").write_text(
+        'name = "shop"\nhosts = ["a"]\nenvironments.staging.hosts = ["b"]\n'
+    )
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO()))
     with pytest.raises(UsageError) as caught:
         run([*command.split(), "--env", "staging"])

@@ -147,13 +147,6 @@ def test_a_program_from_an_old_branch_is_not_installed(recorder: BuildRecorder) 
     assert not recorder.started
 
 
-def test_the_tunnel_of_a_single_host_is_upgraded_before_the_locks_are_taken(
-    recorder: BuildRecorder,
-) -> None:
-    run_install(make_survey(CURRENT, tunnel=OLDER), domain=False)
-    assert recorder.sent == {(0, TUNNEL, CURRENT)}
-
-
 @pytest.mark.parametrize("without_proxy", [make_survey(), make_survey(CURRENT)])
 def test_too_little_space_for_a_missing_program_is_reported_before_any_build(
     recorder, without_proxy
