@@ -141,6 +141,8 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
         SERVICE_SETTINGS[name].key: SERVICE_SETTINGS[name].type.write(value)
         for name, value in project.service_settings.items()
     }
+    # A role needs isolation, which is known to be the default only once the ring has been asked.
+    needs_isolation = bool(project.service_settings.get("aws_role")) and project.isolate is None
     return _without_unset(
         {
             "plan": ".",
@@ -153,6 +155,7 @@ def _build_application(project: Project, circumstances: Circumstances) -> dict[s
             "check-home-page": project.checks_home_page,
             "separate-data": project.allows_separate_data and not project.has_disposable_data,
             "disposable-data": project.has_disposable_data,
+            "isolate": True if needs_isolation else None,
             "publish": list(sources) if circumstances.is_isolated else None,
             "limits": dict(project.limits),
             "jobs": str(project.jobs),

@@ -35,6 +35,7 @@ def connect(ring):
     survey.system.program_idents = [f"{TUNNEL_PACKAGE}/1/20260101000000"]
     setup = Mock(surveys=dict.fromkeys(hosts, survey))
     setup.fleet.directory, setup.fleet.owner = ring.directory, FLEET_FILE
+    setup.fleet.addresses = {}
     connections = setup.connections
     connections.former_members, connections.open_member = {}, hosts.get
     connections.open_contact.return_value = ring.hosts[0]
