@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from hart.runtime.database_url import URL_PATH
+from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.apply.backup_preparation import BackupPreparation, name_key_secret
 from stead.apply.options import ApplyOptions
 from stead.apply.project_backup_key import keep_key
@@ -28,9 +28,11 @@ from stead.cli.project import last_deployment
 from stead.cli.project.backup_choice import Choice, choose_for_backup, find_backup
 from stead.cli.project.backup_gathering import BackupGathering
 from stead.cli.project.backup_sets import list_regular
+from stead.cli.project.exposed_secrets import describe_exposure, renew_copied_password
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
 from stead.cli.project.saved_isolation import keep_saved_isolation
 from stead.cli.project.saved_variables import (
+    read_generated_secrets,
     read_saved_variables,
     stage_saved_variables,
     stage_server_settings,
@@ -40,8 +42,6 @@ from stead.files.backup_and_data_settings import ACCESS_SECRET, format_location
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
-from stead.hosts.departure_rules import BACKUP_KEYS, TLS_KEYS, WEBHOOK
-from stead.hosts.site_settings import NO_AUTHORITY
 from stead.plan import placement, restore_plan
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.implied.database_logins import name_login_secret
@@ -63,7 +63,6 @@ from supervisor.model.backups.tasks import (
     RestorePoint,
     SavedGroup,
 )
-from supervisor.model.secrets.versions import split_name
 
 
 def place_services(target: Target, fleet: FleetFile, state: RingState) -> dict[str, set[str]]:
@@ -88,13 +87,6 @@ def list_lost_services(target: Target, fleet: FleetFile, state: RingState) -> li
             )
         lost.append(name)
     return lost
-
-
-def _list_generated_variables(saved: SavedGroup) -> set[str]:
-    """Return the secrets that Stead has generated for the application, such as SECRET_KEY."""
-    keys = {split_name(name)[0] for name in saved.secrets}
-    paths = (path for path in saved.file_keys if path[0] == "env" and path != URL_PATH)
-    return {path[-1] for path in paths if ".".join(path) in keys}
 
 
 class DataRecovery:
@@ -137,8 +129,9 @@ class DataRecovery:
             saved = self._read_settings(fleet, application, points[application].backup_id)
             fleet = self._restore_settings(fleet, saved)
         fleet = self._restore_server_settings(fleet, points)
-        if saved is not None and not self._is_declared:
-            fleet = self._replace_passwords(fleet, saved)
+        # An interrupted attempt may have stored another password than the variables now have.
+        copied = tuple(fleet.provided_values.keys() & fleet.exposed_secrets)
+        options = replace(options, rotated_secrets=(*options.rotated_secrets, *copied))
 
         def before_steps(plan: FleetPlan) -> None:
             options.before_steps(plan)
@@ -258,8 +251,10 @@ class DataRecovery:
 
     def _read_backups(self, written: FleetFile) -> FleetWithBackups:
         if self._wish.directory is not None and not is_on_hosts(written.backups.place):
-            cause = "requires a backup-to that is a directory, if the hosts are new"
-            raise UsageError("--from", cause, next="remove backup-to until the restore is done")
+            cause = "requires a backup-to that is a directory, if only the data host is lost"
+            raise UsageError(
+                "--from", cause, next="omit --from, or remove backup-to for this restore"
+            )
         return BackupPreparation(
             self._ring,
             FleetWithBackups.start_from(written),
@@ -346,36 +341,32 @@ class DataRecovery:
         tables = stage_server_settings(self._checkout, self._ring, self._state, saved, hosts)
         return replace(fleet, restored_variables=fleet.restored_variables | tables)
 
-    def _replace_passwords(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
-        """Give a new ring other database passwords than the lost hosts know, and name the rest."""
-        project = self._project
-        kinds = [name_kind(project, name) for name in fleet.services if name != project.service]
-        _, secrets = read_saved_variables(saved, str(project.group), {})
-        kept = {BACKUP_KEYS, *(key.removeprefix("env.") for key in secrets)}
-        kept.update(_list_generated_variables(saved))
-        if project.domains and project.certificate_authority != NO_AUTHORITY:
-            kept.add(TLS_KEYS)
-        if saved.alerts:
-            kept.add(WEBHOOK)
-        if kinds:
-            say(
-                "the databases get new passwords, because the former hosts know the old ones; any "
-                "copy that you use elsewhere stops working"
-            )
-        say(
-            "the former hosts keep these secrets, which stay valid until you change them: "
-            + ", ".join(sorted(kept))
-        )
-        names = tuple(name_login_secret(project.service, kind) for kind in kinds)
-        return replace(fleet, exposed_secrets=names)
-
     def _restore_settings(self, fleet: FleetWithBackups, saved: SavedGroup) -> FleetWithBackups:
-        application, group = self._project.service, str(self._project.group)
-        if self._is_declared:
-            variables = stage_saved_variables(self._checkout, self._ring, self._state, saved)
-            return replace(fleet, restored_variables={group: variables})
+        if not self._is_declared:
+            return self._restore_first_settings(fleet, saved)
+        variables = stage_saved_variables(self._checkout, self._ring, self._state, saved)
+        return replace(fleet, restored_variables={str(self._project.group): variables})
+
+    def _restore_first_settings(
+        self, fleet: FleetWithBackups, saved: SavedGroup
+    ) -> FleetWithBackups:
+        """Give a new ring the saved variables, and passwords that the lost hosts do not know."""
+        project, application = self._project, self._project.service
+        kinds = [name_kind(project, name) for name in fleet.services if name != application]
+        for line in describe_exposure(project, saved, has_servers=bool(kinds)):
+            say(line)
+        logins = {kind: name_login_secret(application, kind) for kind in kinds}
+        fleet = replace(fleet, exposed_secrets=tuple(logins.values()))
+        if POSTGRESQL in logins:
+            saved, password = renew_copied_password(saved)
+            provided = {logins[POSTGRESQL]: password} if password else {}
+            fleet = replace(fleet, provided_values=fleet.provided_values | provided)
+        plain, secrets = read_saved_variables(saved, str(project.group), {})
+        # The deployment takes the generated secrets from the newest backup.
+        newest = read_generated_secrets(fleet.saved[application].group)
+        secrets.update(read_generated_secrets(saved).items() - newest.items())
         readers = place_services(self._target, fleet, self._state)[application]
         store = VariableStore(self._checkout, self._ring, self._state, readers)
-        if table := store.stage(*read_saved_variables(saved, group, {})):
+        if table := store.stage(plain, secrets):
             store.store_first(table)
         return fleet

@@ -245,7 +245,8 @@ class HostChange:
             separate.try_each(separate.log_in, entries, is_quiet=True)
             for entry in entries:
                 with suppress(SteadError):
-                    if (state := separate.read_fleet(entry)).revision:
+                    state = separate.read_fleet(entry)
+                    if state.revision and not self._last.is_missed_by(state):
                         keys = separate.survey(entry).known_ring_keys
                         return host_reset.CurrentRing(declaration=state.declaration, key_names=keys)
         return None

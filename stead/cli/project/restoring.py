@@ -49,6 +49,7 @@ from stead.project.up import Result
 from steadlib.cli.console import say
 from steadlib.errors import BuildError, ConflictError, DeniedError, ServiceError, UsageError
 from supervisor.fleet.core.project_history import Command
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.undo_ids import is_undo_id
 
 
@@ -69,6 +70,7 @@ class Restore:
         self._origin: OtherProject | None = None
         self._prepared: PreparedRestore | None = None
         self._record: UnfinishedRestore | None = None
+        self._has_deferred_location = False
         # With --before-release, the checkout is either not deployed or meant to be older.
         self._force = wish.force or bool(wish.before_release and wish.origin is None)
 
@@ -84,6 +86,8 @@ class Restore:
             if prepared is not None and prepared.saved is not None and prepared.saved.has_files:
                 with connecting.open_ring(self._checkout, is_quiet=True) as (_, ring, _):
                     revert_files(ring, str(project.group), prepared.saved.files)
+            if self._has_deferred_location:
+                result = self._declare_location()
             if destination is not None:
                 result = self._move(destination)
         last_deployment.record_base_backups(self._checkout, record.backup_ids.values())
@@ -139,6 +143,13 @@ class Restore:
             return fleet, options
         if options.builds.pinned:  # The release is not that of the checkout's commit.
             options = replace(options, clone=None)
+        is_remote = not is_on_hosts(fleet.backups.place)
+        if is_remote and wish.directory is not None and not state.fleet.declaration.services:
+            # New hosts restore from their backup location, so the copy must be that at first.
+            checkout = replace(checkout, project=replace(checkout.project, backup_location=""))
+            binds = tuple(bind.name for bind in fleet.services[checkout.project.service].spec.binds)
+            fleet = connecting.translate_for_ring(checkout, state, binds)
+            self._has_deferred_location = True
         if lost := data_recovery.list_lost_services(target, fleet, state):
             recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
             prepared = recovery.prepare(fleet, options, lost)
@@ -198,6 +209,15 @@ class Restore:
         catalogs, _ = fetch_catalogs(ring, state, [self._checkout.project.service])
         rows = (row for catalog in catalogs.values() for row in list_regular(catalog))
         return any(row.at > earlier.at and not row.is_scheduled for row in rows)
+
+    def _declare_location(self) -> Result:
+        """Deploy the file's `backup-to`, after new hosts have restored a local copy."""
+        return self._deploy(
+            self._checkout,
+            lambda _target, fleet, options, _state: (fleet, options),
+            BuildOptions(),
+            HostOptions(keeps_releases=True),
+        )
 
     def _move(self, destination: ProjectDirectory) -> Result:
         def bring_backups(

@@ -120,7 +120,7 @@ class VariableStore:
 
     def _name_secrets(self, values: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
         """Return the names of the values that the ring has, and those for the others, by key."""
-        kept = self._find_unchanged(values)
+        kept = self.find_unchanged(values)
         version = choose_next_version(self._facts.secrets, self._state.facts.now)
         return kept, {key: name_version(key, version) for key in values if key not in kept}
 
@@ -141,7 +141,7 @@ class VariableStore:
         )
         return self._ring.send(request).revision
 
-    def _find_unchanged(self, values: Mapping[str, str]) -> dict[str, str]:
+    def find_unchanged(self, values: Mapping[str, str]) -> dict[str, str]:
         """Return the stored name of each key that already has its value, and needs no restart."""
         facts = self._state.facts
         names = variables.map_keys_to_secret_names(self.read_config())

@@ -97,6 +97,8 @@ class Inputs(Struct, frozen=True, kw_only=True):
         group, facts = ServiceGroup.parse(name), self.state.get_group(name)
         if (stated := self.read_stated(service, path)) is not None:
             return stated
+        if name in self.fleet.restored_variables:  # They replace all that the ring has.
+            return get_path(self.fleet.restored_variables[name], path)
         # A stored value is the user's if [keep] lists it, or if the group has no [config] table and
         # no earlier file has set the key.
         kept = self.fleet.desired.kept_key_paths.get(group, ())

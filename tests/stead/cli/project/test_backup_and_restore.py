@@ -1,5 +1,6 @@
 """`stead backup` and `stead restore` save and return a project in a simulated ring."""
 
+import json
 import shutil
 import sys
 from contextlib import ExitStack, redirect_stdout
@@ -31,7 +32,7 @@ from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_d
 from tests.support.sim.fleet.locked_ring import list_documents
 from tests.support.sim.fleet.owners import is_healthy, owned_by
 from tests.support.sim.fleet.projects import BAD, GOOD, GROUP, NEWER
-from tests.support.sim.fleet.service import DEFAULTS
+from tests.support.sim.fleet.service import DEFAULTS, extend_config
 
 shop, environ = projects.shop, fleet_files.environ
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
@@ -60,6 +61,7 @@ class BackedUpShop:
         if any("db" in roles for roles in self.hosts.values()):
             services[SERVER] = {"ident": str(self.server), "roles": ["db"]}
         settings = {"backup-to": self.location, "isolate": False, "private-network": False}
+        settings["certificates"] = "none"
         if self.location == DEFAULT_LOCATION:
             settings["backup-copy-role"] = "web"
         return {"fleet": settings, "hosts": self.hosts, "service": services}
@@ -506,3 +508,24 @@ def test_the_settings_of_a_server_return_with_its_data(project, environ, is_lost
     project.run("restore", backup_id, "--yes")
 
     assert project.host.serves(SERVER, word="glad")
+
+
+def test_a_generated_secret_returns_with_the_data_that_it_has_encrypted(project):
+    variables = {"SECRET_KEY": {"type": "string", "secret": True}}
+    schema = {"additionalProperties": True, "properties": {"env": {"properties": variables}}}
+    files = {"config.schema.json": json.dumps(schema), "default.toml": DEFAULTS + "[env]\n"}
+    files |= extend_config(key="{{cfg.env.SECRET_KEY}}")
+    project.release = project.fleet.publish("t/shop/4", files)
+    project.application = {"domains": ["shop.example.org"]}
+    project.up()
+    project.write("1")
+    backup_id, saved_key = project.back_up(), project.read_running("key")
+    with owned_by("shop"):
+        text = dumps(project.build_document())
+        fleet_files.apply(project.fleet, text, "--yes", "--rotate=shop_secret_key")
+    assert project.read_running("key") != saved_key
+
+    project.run("restore", backup_id, "--yes")
+    project.up()
+
+    assert project.read_running("key") == saved_key
