@@ -32,6 +32,7 @@ from hart.ident import Ident
 from hart.installed.tree import InstalledPackage, InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version, opens_data
+from hart.runtime.local_files import is_data_dir_empty
 from steadlib.errors import (
     ConflictError,
     FormatError,
@@ -385,7 +386,8 @@ class StagingArea:
     def _dump_other_databases(self, kind: str, live: ProgramRunner, dump: Path) -> list[str]:
         """Dump the live server's other databases, which a format 1 backup does not contain."""
         try:
-            if databases.is_loaded(live.service):
+            # On a new host, the service is loaded, and waits for this data.
+            if databases.is_loaded(live.service) and not is_data_dir_empty(live.directory):
                 with databases.start_servers(self.data.servers):
                     databases.SERVERS[kind].dump(live, dump, skip=[BACKING_SERVICES[kind].account])
         except (ServiceError, UnavailableError) as error:
