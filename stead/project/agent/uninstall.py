@@ -35,6 +35,9 @@ from supervisor.client.sending import send
 from supervisor.features.firewall.table import Table
 from supervisor.features.private_network import routes
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
+from supervisor.model.backups.backup_state import KEY_FILE
+from supervisor.model.backups.source_paths import PROJECT_SUFFIX, name_combined_repository
+from supervisor.model.backups.tasks import get_private_dir
 from supervisor.model.messages.supervisor import GetSupervisorStatus
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.systemd.host_setup import USER_COMMENT, SystemPaths, run_system_command
@@ -105,12 +108,8 @@ def list_installation(root: Root, system: SystemPaths) -> Installation:
     installed = [path for path in installed if not _is_behind_link(path, root)]
     data = [path for path in data if not _is_behind_link(path, root)]
     installed += _find_links(root, system)
-    backups = [
-        system.locate(DEFAULT_LOCATION) / (path.name + suffix)
-        for path in project_entries
-        if root.path == system.locate(DEFAULT_ROOT) and (path / "backup.key").exists()
-        for suffix in ("", LOG_SUFFIX)
-    ]
+    is_default_root = root.path == system.locate(DEFAULT_ROOT)
+    backups = _find_backups(root, system, project_entries) if is_default_root else ()
     entries = [
         path for path in root.path.glob("*") if path.name not in ("pkgs", *STEAD_DIRECTORIES)
     ]
@@ -124,6 +123,18 @@ def list_installation(root: Root, system: SystemPaths) -> Installation:
         foreign=sorted(path for path in {*entries} - {*installed, *data} if not _is_empty(path)),
         owns_user=_owns_user(has_projects=has_projects),
     )
+
+
+def _find_backups(root: Root, system: SystemPaths, project_dirs: Sequence[Path]) -> Iterator[Path]:
+    """Yield the directories at the default location for whose project this host has the key."""
+    location = system.locate(DEFAULT_LOCATION)
+    for path in sorted(location.glob(f"*{PROJECT_SUFFIX}")):
+        application = name_combined_repository(path.name)
+        if (get_private_dir(root, application) / KEY_FILE).exists():
+            yield path
+    for path in project_dirs:  # Stead 0.5.0 has made these backups.
+        if (path / KEY_FILE).exists():
+            yield from (location / path.name, location / (path.name + LOG_SUFFIX))
 
 
 def _is_behind_link(path: Path, root: Root) -> bool:

@@ -40,11 +40,13 @@ DATA_FILES = {
     "hab/projects/web/before-restore-1/guests",
     "hab/scratch/web/former/guests",
     "hab/service-data/web/key",
+    "hab/service-data/web-staging/backup.key",
     "hab/sup/default/ring/identity",
     "hab/svc/web/data/guests",
     "hab/svc/web/var/cache",
     "var/backups/stead/web/config",
     "var/backups/stead/web.log/config",
+    "var/backups/stead/web.staging.project/web-staging/config",
 }
 UNRELATED_FILES = {
     "etc/needrestart/conf.d/other.conf",
@@ -55,6 +57,7 @@ UNRELATED_FILES = {
     "mnt/disk/guests",
     "usr/bin/other",
     "var/backups/stead/of-another-host/config",
+    "var/backups/stead/of-another-host.project/of-another-host/config",
 }
 
 
