@@ -146,12 +146,6 @@ def describe_ignored_files(name: str, sources: Sources, *, has_ignored_files: bo
     return f"the files that Git ignores differ: {summarize_names(sorted(sources.local_files))}"
 
 
-def format_rebuild_command(owner: str, name: str) -> str:
-    if owner == FLEET_FILE:
-        return f"stead apply fleet.toml --rebuild {name}"
-    return format_command(owner, "up --refresh")
-
-
 def list_sources(records: Records, release: str) -> set[str]:
     return {build.sources for build in records.builds if build.release == release}
 
@@ -186,6 +180,7 @@ class ReleaseFinder:
         self._drift: list[str] = []
         self._missing: set[str] = set()  # The releases that the depot lacks.
         self._outdated: set[str] = set()  # The services whose runtimes are outdated.
+        self._replacements: dict[str, str] = {}  # The releases that a refresh has already built.
         self._built: set[str] = set()  # The releases that this command has built.
 
     def prepare_plans(self) -> None:
@@ -206,6 +201,25 @@ class ReleaseFinder:
                     is_dry_run=self._is_dry_run,
                 )
             )
+            if fleet.owner != FLEET_FILE and not self._is_dry_run:
+                self._refresh_locked_servers()
+
+    def _refresh_locked_servers(self) -> None:
+        """Update a project's servers whose shipped plans have lock files, such as Redis."""
+        for name, release in self._state.fleet.declaration.list_built_releases().items():
+            plan = self._fleet.plans.get(name)
+            if plan is None or not plan.is_shipped or plan.is_included:
+                continue
+            recorded = self._find_recorded(name)
+            is_current = recorded and recorded.local_hash == self._sources[name].local_hash
+            if replacement := plan_preparation.rebuild_server(
+                self._create_job(name),
+                release,
+                has_older_plan=not is_current,
+                sandbox=self._options.sandbox,
+            ):
+                self._outdated.add(name)
+                self._replacements[name] = replacement
 
     def has_new_sources(self) -> bool:
         return any(self._find_recorded(name) is None for name in sorted(self._fleet.plans))
@@ -423,11 +437,16 @@ class ReleaseFinder:
                 return self._build(name, "its release cannot keep every write")
             if any(map(self._is_due_for_standbys, self._list_sharers(name))):
                 return self._build(name, "its release can lose commits in a failover")
-            self._notes.append(
-                f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
-                f"to build it again: {format_rebuild_command(self._fleet.owner, name)}"
-            )
+            self._note_other_plan(name, recorded)
         return recorded
+
+    def _note_other_plan(self, name: str, recorded: Build) -> None:
+        if self._fleet.owner != FLEET_FILE:
+            return  # A project's file names no plan from which the server could differ.
+        self._notes.append(
+            f"{name} keeps {recorded.release}, although your Stead has another plan for it; "
+            f"to build it again: stead apply fleet.toml --rebuild {name}"
+        )
 
     def _is_due_for_standbys(self, name: str) -> bool:
         """Return whether a PostgreSQL needs a new release, and its hosts are ready for that.
@@ -535,7 +554,8 @@ class ReleaseFinder:
         builder = job.open_builder(
             self._options.accepted, ignored_sources, sandbox=self._options.sandbox
         )
-        release = job.build(builder, force=name in (*self._options.rebuilt, *self._outdated))
+        is_forced = name in (*self._options.rebuilt, *self._outdated)
+        release = self._replacements.get(name) or job.build(builder, force=is_forced)
         after = self._hash_sources(name)
         # A first build may lock (pin) its downloads: it writes their versions into the plan.
         # Any other edit during the build would record the release under the wrong hash.
@@ -580,8 +600,9 @@ class ReleaseFinder:
             has_ignored_files=bool(built.local_files) and not after.is_shipped,
         )
         if has_locked_downloads:
+            if fleet.owner == FLEET_FILE:  # For a project, the builder's own advice suffices.
+                self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             # A CI job discards those edits, so the unedited sources must find the release too.
-            self._notes.append(f"the build has pinned the downloads of {name}; commit its plan")
             unpinned = replace(build, sources=before.key)
             self._records = replace(self._records, builds=(unpinned, *self._records.builds))
         return build

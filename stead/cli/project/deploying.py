@@ -33,6 +33,7 @@ from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.leaving_data import accept_missing_data
 from stead.cli.project.overridden_variables import refuse_overridden_variables
+from stead.cli.project.server_restarts import confirm_server_restarts
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
@@ -131,6 +132,7 @@ def deploy(
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:
                 refuse_reverted_settings(clone, plan)
+            _confirm_refresh(plan, options)
             change.end_jobs(plan)
             back_up_before_upgrade(target.ring, plan)
             if change.departure is not None:
@@ -158,6 +160,12 @@ def deploy(
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, deployed)
+
+
+def _confirm_refresh(plan: FleetPlan, options: ApplyOptions) -> None:
+    if options.builds.refreshes:
+        planned = plan.publication.declaration
+        confirm_server_restarts(plan.state.fleet.declaration, planned, yes=options.yes)
 
 
 def _accept_checkout(
