@@ -63,8 +63,9 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
     lab.point_dns("greeter.test", first)
     ann = remove_prebuilt_release(Laptop(lab, tmp_path, tmp_path / "ann").create("greeter"))
     ann.stead("up", f"--host={first}", program=STEAD_ON_MACOS)
-    assert list_built_parts(ann) == {"base"}
-    assert lab.run(first, "ls /hab/pkgs/stead").stdout.split() == ["backup", "stead"]
+    assert list_built_parts(ann) == {"base", "private-network"}
+    packages = lab.run(first, "ls /hab/pkgs/stead").stdout.split()
+    assert packages == ["backup", "private-network", "stead"]
     assert lab.run(first, "ls ~deploy/.cache/stead").stdout == ""  # The host has compiled nothing.
     ann.stead("backup", program=STEAD_ON_MACOS)
 
@@ -80,7 +81,7 @@ def test_bundle_parts_are_built_on_demand_from_macos_and_linux(lab: Lab, tmp_pat
     bob.commit()
     ann.git("pull", "--quiet", str(bob.folder))
 
-    # Adding a second host requires the private network.
+    # A second host needs the reverse proxy, which this laptop has not built yet.
     ann.stead("host", "add", second, "--yes", program=STEAD_ON_MACOS)
     assert list_built_parts(ann) == {"base", "web-server", "private-network"}
     assert lab.get(second, "greeter.test").split()[0] == page.split()[0]

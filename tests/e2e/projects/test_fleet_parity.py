@@ -14,7 +14,7 @@ from tests.support.packages.oci_archive import file
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1500)]
 DOMAIN = "greeter.test"
 SITE = f'healthy-for = "1s"\ndomains = ["{DOMAIN}"]\npassword = true\n'
-HASH_BACKUPS = "find /var/backups/stead/greeter -type f | sort | xargs cat | sha256sum"
+HASH_BACKUPS = "find /var/backups/stead/greeter.project -type f | sort | xargs cat | sha256sum"
 
 
 def read_status(lab, host, password=""):

@@ -112,7 +112,11 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
 
     ann.run("fleet", "init")
     written = tomllib.loads((ann.folder / "fleet.toml").read_text())
-    assert written["secret"].keys() > {"postgresql_password", "redis_password"}
+    # The binds imply the servers' passwords, as they did in the project.
+    assert {bind.partition(":")[0] for bind in written["service"]["shop"]["binds"]} == {
+        "postgresql",
+        "redis",
+    }
     ann.commit()
     ann.env |= BACKUP_KEY
     ann.run("apply", code=Exit.CONFLICT)
@@ -135,6 +139,7 @@ def test_a_project_becomes_a_fleet_and_gets_two_standbys(lab, ann):
     # These are the edits of docs/guides/project-to-fleet.md.
     location = lab.create_bucket("backups")
     ann.commit("fleet.toml", "/var/backups/stead", location)
+    ann.commit("fleet.toml", 'backup-copy-role = "web"\n', "")
     ann.env |= ACCESS_KEYS
     ann.run("apply", "--yes")
     table = "[service.shop-postgresql]\n"

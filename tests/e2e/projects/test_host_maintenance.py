@@ -50,13 +50,11 @@ def read_invocations(lab: Lab, host: str, *units: str) -> list[str]:
 
 def test_library_upgrade_uninstall_and_purge(ann: Laptop, lab: Lab) -> None:
     (host,) = deploy_greeter(ann, 1)
-    check_libc_upgrade_restarts_no_service(ann, lab, host)
+    check_libc_upgrade_restarts_no_service(lab, host)
     check_uninstall_keeps_data_and_purge_deletes_it(ann, lab, host)
 
 
-def check_libc_upgrade_restarts_no_service(ann: Laptop, lab: Lab, host: str) -> None:
-    lab.run_checked(host, f"rm {NEEDRESTART_PATH}")  # An earlier release did not write the file.
-    ann.stead("up")
+def check_libc_upgrade_restarts_no_service(lab: Lab, host: str) -> None:
     lab.run_checked(host, "systemd-run --unit=stead-services-test sleep infinity")
     units = ("stead", "stead-services-test")
     before = read_invocations(lab, host, *units)
@@ -83,10 +81,12 @@ def check_uninstall_keeps_data_and_purge_deletes_it(ann: Laptop, lab: Lab, host:
     ann.stead("backup")
 
     result = lab.run(host, "stead sup uninstall --yes --json")
-    assert "/var/backups/stead/greeter" in json.loads(result.stdout)["kept"], result.stderr
+    kept = json.loads(result.stdout)["kept"]
+    assert "/var/backups/stead/greeter.project" in kept, result.stderr
     assert lab.run(host, LIST_LEFTOVERS).stdout == ""
 
     ann.stead("up")
+    lab.run_checked(host, f"test -f {NEEDRESTART_PATH}")
     assert lab.get(host, DOMAIN) == f"one {SECRET}"
     assert lab.run(host, "cat /hab/svc/greeter/data/guests").stdout == "ann"
     ann.stead("restore", "--yes")

@@ -158,7 +158,9 @@ def test_an_upgraded_project_keeps_its_processes_and_its_open_ports(lab, ann, ol
     with lab.send_requests(hosts[1], DOMAIN) as responses:
         ann.run("host", "add", hosts[0], "--yes")  # This upgrades the hosts without a build.
         assert read_builds(lab, hosts).isdisjoint(builds)
-        assert read_pids(lab, hosts) == pids
+        # The conversion gives the application its bind, so only the database keeps its process.
+        database = (hosts[0], "greeter-postgresql")
+        assert read_pids(lab, hosts)[database] == pids[database]
         assert scan(lab, hosts) == ports
         ann.run("up", "--yes")  # This rolls out the first build of the new version.
         ann.run("status")
