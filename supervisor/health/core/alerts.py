@@ -64,7 +64,9 @@ class Additions(Struct, frozen=True, kw_only=True):
         if not (remedies := self.remedies.get(symptom.key)):
             return symptom
         # The traffic check has ruled out other causes for a bad release.
-        may_be_effect = bool(symptom.group) and symptom.topic not in (RELEASE_TOPIC, PORT_TOPIC)
+        is_cause = symptom.topic in (RELEASE_TOPIC, PORT_TOPIC)
+        is_cause = is_cause or symptom.kind is IncidentKind.CERTIFICATE
+        may_be_effect = bool(symptom.group) and not is_cause
         return replace(
             symptom,
             next_step="; and ".join(remedies),
