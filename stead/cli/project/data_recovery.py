@@ -16,6 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hart.runtime.postgresql_variant import POSTGRESQL
+from stead.apply.backup_keys import list_available_keys
 from stead.apply.backup_preparation import BackupPreparation, name_key_secret
 from stead.apply.options import ApplyOptions
 from stead.apply.project_backup_key import keep_key
@@ -87,6 +88,14 @@ def list_lost_services(target: Target, fleet: FleetFile, state: RingState) -> li
             )
         lost.append(name)
     return lost
+
+
+def _build_missing_error(fleet: FleetFile, services: Sequence[str]) -> NotFoundError:
+    return NotFoundError(
+        format_location(fleet.backups.place),
+        f"has no backups of {summarize_names(services)} that these hosts can read",
+        next="check backup-to; or add --from DIR, for a copy by stead backup --copy-to DIR",
+    )
 
 
 class DataRecovery:
@@ -207,6 +216,9 @@ class DataRecovery:
             catalogs[name] = merge_catalogs([*copied, *stored])
         if directory is not None and not copies[self._project.service]:
             choose_copy([], Wish(service=self._project.service, host=""), directory)
+        has_none = all(catalog == Catalog() for catalog in catalogs.values())
+        if has_none and not self._is_declared and list_available_keys(fleet.backup_name):
+            raise _build_missing_error(fleet, sorted(catalogs))  # Before a new key is generated.
         choices = self._choose(list(self._hosts), moment, catalogs)
         for name, host in self._hosts.items():
             choice = choices[name]
@@ -278,11 +290,7 @@ class DataRecovery:
                 raise ConflictError("the backup", cause, next=advice)
             needed &= fleet.services.keys()
         if missing := sorted(needed - fleet.saved.keys()):
-            raise NotFoundError(
-                format_location(fleet.backups.place),
-                f"has no backups of {summarize_names(missing)} that these hosts can read",
-                next="check backup-to; or add --from DIR, for a copy by stead backup --copy-to DIR",
-            )
+            raise _build_missing_error(fleet, missing)
 
     def _build_source(self, fleet: FleetWithBackups, service: str) -> BackupSource:
         """Return a service's backups. Without an access, the host uses its own."""

@@ -45,6 +45,7 @@ def undoing_failure(checkout: ProjectDirectory, connections: Connections) -> Ite
                 earlier_hosts.record_hosts(connections.fleet, recorded_hosts)
                 unfinished_restore.forget(checkout)
                 error.cause += _describe_undo(checkout.project)
+                error.next = "fix the cause and repeat the command, or choose another backup"
         except SteadError as failure:
             error.cause += f"\nthe new hosts could not be stopped again: {failure}"
         raise
