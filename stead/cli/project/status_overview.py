@@ -106,9 +106,11 @@ def describe_returned_restore(data: Sequence[DataStatus], history: Sequence[Entr
     """Describe the last restore if it was rolled back, and otherwise return ""."""
     if origins := [item.origin for item in data if item.is_returned]:
         return f"the last restore was rolled back; the data was {origins[0]}"
-    if history and history[0].has_failed and history[0].command is Command.RESTORE:
-        return "the last restore was rolled back, except for the data of lost hosts"
-    return ""
+    last = next((entry for entry in history if entry.revision), None)
+    if last is None or not last.has_failed or last.command is not Command.RESTORE:
+        return ""
+    has_kept_data = history[0].generation != last.generation
+    return "the last restore was rolled back" + (", but its data stays" if has_kept_data else "")
 
 
 def list_addresses(findings: Findings) -> list[str]:

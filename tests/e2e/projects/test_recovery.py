@@ -208,9 +208,11 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
 
     until("the second host serves", lambda: lab.get(second, DOMAIN, secure=False) == "fine")
     assert "departed" not in lab.run(second, "stead ring members").stdout
-    status = ann.json("status", code=None)
+    status = ann.json("status")
     assert status["deployed"].startswith(deployed)
     assert "restore" in status
+
+    ring_keys = lab.run(second, "ls /hab/cache/keys/*.sym.key*").stdout
 
     # With working code, the restore succeeds, and the lost host is expelled.
     ann.commit("server.pl", "exit 1; ", "")
@@ -218,3 +220,4 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
     ann.stead("set", "MOOD=glad")
     assert lab.get(second, DOMAIN, secure=False) == "glad"
     assert "restore" not in ann.json("status")
+    assert lab.run(second, "ls /hab/cache/keys/*.sym.key*").stdout != ring_keys
