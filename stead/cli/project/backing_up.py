@@ -89,7 +89,9 @@ def fetch_catalogs(
 
 def show_backups(project: Project, catalogs: Mapping[str, Catalog], *, as_json: bool) -> None:
     rows = [
-        {key: getattr(row, key) for key in KEYS} | {"at": clock.format_timestamp(row.at)}
+        {key: getattr(row, key) for key in KEYS}
+        # The first releases have recorded no host, and a copy without a catalog has no dates.
+        | {"at": clock.format_timestamp(row.at) if row.at else None, "host": row.host or None}
         for row in list_sets(project.service, catalogs)
     ]
     empty_message = f"no backups yet; next: {project.format_command('backup')}"

@@ -26,6 +26,7 @@ from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.fleet.messages import GetFleet
 from supervisor.fleet.planning_messages import InspectRing
+from supervisor.gossip.records.disk_store import KEY_FILES
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from tests.support.sim.fleet import fleet_files, projects
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
@@ -376,6 +377,23 @@ def test_the_copy_host_restores_the_data_of_a_lost_host(project):
 
     assert list_data(project.host, SERVER) == {"1"}
     assert read_losses(project) == {"redis": None, "files": None}
+
+
+@pytest.mark.usefixtures("token")
+def test_the_data_of_a_host_with_a_new_identity_is_restored_instead_of_moved(project):
+    deploy_with_server(project)
+    reverted = project.fleet.hosts[1]
+    reverted.power_off()
+    (get_data_dir(reverted, SERVER) / "1").rename(get_data_dir(reverted, SERVER) / "0")
+    for name in KEY_FILES:
+        next(reverted.root.path.rglob(name)).unlink()
+    reverted.power_on()
+    project.fleet.wait(90)
+    project.hosts = {"h1": ["web", "db"]}
+
+    project.run("restore", "--yes")
+
+    assert list_data(project.host, SERVER) == {"1"}
 
 
 @pytest.mark.usefixtures("token")
