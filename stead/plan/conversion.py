@@ -53,7 +53,7 @@ from supervisor.model.groups.web_table import WEB_KEY
 from supervisor.model.private_network import NETWORK_GROUP
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
-from supervisor.model.spec.spec import DesiredState, ServiceSpec
+from supervisor.model.spec.spec import Bind, DesiredState, ServiceSpec
 
 URL_KEY: Final = ".".join(URL_PATH)
 ISOLATE_OPTION: Final = "--isolate=true"  # In the record's options.
@@ -78,6 +78,7 @@ class Conversion:
         self._fleet, self._state = fleet, state
         self._application = name_application(fleet.owner)
         self.record: Record = pick_newest_report(reports).record
+        self._history = pick_newest_report(reports).entries
         members = (member for member in self.record.hosts.values() if not member.departed)
         self._entries = {item.member_id: Login.parse(item.login).to_entry() for item in members}
         self._reports = {key: item for key, item in reports.items() if key in self._entries}
@@ -168,10 +169,15 @@ class Conversion:
     def _build_stopped_spec(self) -> ServiceSpec:
         """Return the application after `stead down`, with which Stead 0.5.0 has unloaded it."""
         release = self._find_recorded_release(self._application)
+        names = {
+            name for entry in self._history if entry.release == release for name in entry.binds
+        }
+        kinds = sorted(names & BACKING_SERVICES.keys())
         return ServiceSpec(
             ident=Ident.parse(release or f"{self._fleet.origin}/{self._application}"),
             instance=self._application,
             isolate=ISOLATE_OPTION in self.record.options,
+            binds=tuple(Bind.parse(f"{kind}:{self._application}-{kind}.default") for kind in kinds),
             desired=DesiredState.DOWN,
         )
 

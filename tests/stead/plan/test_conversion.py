@@ -13,6 +13,7 @@ from stead.plan.secrets.lost_readers import list_keys
 from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.conversion_messages import RecordedProject
 from supervisor.fleet.core.declaration_validation import validate
+from supervisor.fleet.core.project_history import Entry
 from supervisor.fleet.core.project_record import Deployment, Member, Record
 from supervisor.fleet.core.status_types import FleetHost
 from supervisor.fleet.planning_messages import GroupFacts
@@ -68,7 +69,7 @@ def convert(
     reports = {
         key: RecordedProject(
             record=record,
-            entries=(),
+            entries=(Entry(release=RELEASE, binds=("postgresql",)),),
             specs=loaded[key],
             keys={},
             has_generated_url=False,
@@ -119,6 +120,7 @@ def test_a_stopped_project_stays_stopped_with_its_releases_and_derived_keys(tmp_
     application, server = (item.parse() for item in declaration.services.values())
     assert (str(application.ident), str(server.ident)) == (RELEASE, SERVER_RELEASE)
     assert application.isolate
+    assert list(map(str, application.binds)) == ["postgresql:shop-postgresql.default"]
     assert not application.should_run
     assert declaration.config_scopes["shop.default"].secret_keys == ("postgresql.password",)
 
