@@ -45,7 +45,8 @@ def report(kind: Kind, text: str, service: Service) -> Finding:
     return Finding(kind, redact_reason(service, text), "", next_step)
 
 
-def check_processes(service: Service) -> Iterator[Finding]:
+def check_processes(service: Service, changed_at: float) -> Iterator[Finding]:
+    """Check a service. Crashes count only after its last change, which may have repaired it."""
     row = build_row(service)
     for part in map(row.for_process, row.processes or ()):
         if not part.schedule and not is_serving(part):
@@ -56,7 +57,7 @@ def check_processes(service: Service) -> Iterator[Finding]:
             )
             yield report(Kind.PENDING if is_passing else Kind.FAILED, text, service)
     entries, group = service.host.local_timeline.entries, str(service.spec.service_group)
-    if crashes := describe_crashes(entries, group, 0, clock.wall(), quiet_s=QUIET_S):
+    if crashes := describe_crashes(entries, group, changed_at, clock.wall(), quiet_s=QUIET_S):
         yield report(Kind.FAILED, f"it has {crashes}", service)
     if row.degraded:
         yield report(Kind.FAILED, row.degraded, service)

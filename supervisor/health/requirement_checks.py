@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,6 +29,7 @@ from supervisor.fleet.core.apply_outcome import Finding, Kind
 from supervisor.fleet.core.document import Document
 from supervisor.fleet.core.owners import FLEET_FILE, name_application
 from supervisor.fleet.core.service_statuses import REASON_MAX
+from supervisor.fleet.fleet_view import FleetView
 from supervisor.health import isolation_checks, network_risks, port_checks, process_checks
 from supervisor.health.bind_checks import BindChecks
 from supervisor.health.core.evidence import CheckReport
@@ -39,6 +41,7 @@ from supervisor.health.core.requirements import (
     list_domains,
 )
 from supervisor.health.database_checks import DatabaseChecks
+from supervisor.health.evidence_gathering import list_change_times
 from supervisor.health.rollout_alarm_checks import check_guards
 from supervisor.health.site_checks import SiteChecks
 from supervisor.health.success_cache import Successes
@@ -67,6 +70,10 @@ class HostChecks:
         successes.begin_run()
         self._sites = SiteChecks(host, self._declaration, successes)
         self._binds = BindChecks(host, successes)
+
+    @cached_property
+    def _change_times(self) -> dict[str, float]:
+        return list_change_times(FleetView(self._host, self._document))
 
     async def run(self) -> CheckReport:
         host = self._host
@@ -136,7 +143,7 @@ class HostChecks:
 
     def _check_running(self, need: Need, service: Service) -> Iterable[Finding]:
         if need is Need.PROCESSES:
-            return process_checks.check_processes(service)
+            return process_checks.check_processes(service, self._change_times.get(service.name, 0))
         if need is Need.PORTS:
             return port_checks.check_addresses(service, self._listeners)
         assert need is Need.CONFINEMENT, need
