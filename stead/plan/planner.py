@@ -212,6 +212,8 @@ def _plan_lock(inputs: PlanInputs) -> plan_steps.ChangeOperators | None:
     if wanted is None or inputs.lock is None or inputs.is_rollback:
         return None
     changes = list_operator_changes(inputs.lock, wanted)
+    if inputs.lock.pinned and inputs.fleet.owner != FLEET_FILE and not changes:
+        changes = ["sign the list that root has pinned, so that new hosts accept it"]
     # The first lock of a project's ring takes access from no listed operator.
     is_removal = inputs.fleet.owner == FLEET_FILE or inputs.lock.locked
     lines = tuple(PlanLine("change", "operators", text, is_removal=is_removal) for text in changes)

@@ -34,6 +34,7 @@ from stead.hosts.confirmation import confirm_plan
 from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.plan_steps import ChangeOperators
 from stead.plan.ring_state import RingState
 from stead.plan.secrets import lost_readers
 from stead.project_location import PROJECT_FILE
@@ -341,6 +342,8 @@ def refuse_reverted_settings(clone: Clone, plan: FleetPlan) -> None:
         return
     lines = [line for line in plan.list_lines() if not line.subject.startswith("host ")]
     keys = {part.key for line in lines for change in line.changes for part in split_table(change)}
+    if any(isinstance(step, ChangeOperators) for step in plan.steps):
+        keys.add("operators")
     if keys:
         raise ConflictError(
             PROJECT_FILE,

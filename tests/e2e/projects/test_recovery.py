@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 from tests.support.lab.databases import (
-    AFTER_COMMIT,
     BEFORE_COMMIT,
     UPLOADS_DIR,
     await_test_data,
@@ -31,6 +30,8 @@ from tests.support.lab.notes import read_note, write_note
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
+# `stead restore` prints this once the hosts have replaced their data, even without a new revision.
+AFTER_SWITCH = "to undo this restore"
 
 
 def test_moving_back_to_a_repaired_host_brings_the_current_data(
@@ -138,14 +139,14 @@ def leave_two_restores_unfinished(ann: Laptop, lab: Lab, host: str, tmp_path: Pa
         if name == "right":  # This backup predates the first restore, so it needs an explicit ID.
             assert backup_id in ann.stead("restore", "--yes", *options, code=Exit.CONFLICT)
             options.append(backup_id)
-        interrupt_restore(ann, host, AFTER_COMMIT, *options)
+        interrupt_restore(ann, host, AFTER_SWITCH, *options)
         assert lab.get(host, DOMAIN, secure=False) == f"{name} fine"
 
 
 def restore_after_newer_backup(ann: Laptop, lab: Lab, host: str) -> None:
     """Check that a restore is refused until `up` has completed the unfinished one."""
     ann.stead("backup")
-    interrupt_restore(ann, host, AFTER_COMMIT)
+    interrupt_restore(ann, host, AFTER_SWITCH)
     write_note(lab, host, "paid")
     ann.stead("backup")
     write_note(lab, host, "deleted")
@@ -170,7 +171,7 @@ def resume_restore_of_older_release(ann: Laptop, lab: Lab, host: str) -> None:
     assert read_note(lab, host) == "migrated"
     # Restore with the older code, and kill the command before it finishes.
     ann.git("checkout", "HEAD~")
-    interrupt_restore(ann, host, AFTER_COMMIT, "--force")
+    interrupt_restore(ann, host, AFTER_SWITCH, "--force")
     time.sleep(10)  # An unwanted update to the newer release would have happened by now.
     assert read_note(lab, host) == "intact"
     assert ann.json("restore", "--force", "--yes")["resumed"] is True
