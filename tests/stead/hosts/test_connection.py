@@ -37,7 +37,7 @@ def test_agent_transfers_files_and_keeps_running_after_errors(tmp_path) -> None:
 def test_agent_exits_after_idle_timeout() -> None:
     # The channel's idle timeout is 0.1 seconds.
     script = (
-        "from stead.agent import channel\nfrom stead.project.agent import main\n"
+        "from stead.agent import channel\nfrom stead.agent import main\n"
         "main.serve(channel.Channel(0.1), '')"
     )
     with subprocess.Popen(
