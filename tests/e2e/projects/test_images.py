@@ -96,9 +96,10 @@ def test_container_can_access_only_its_own_database_and_secrets(ann: Laptop, lab
         assert fetch_pages(lab, own_hosts, f"{name}.test") == {"one"}
     listeners = {host: list_listeners(lab, host) for host in hosts}
     for name, (environment, own_hosts) in applications.items():
-        url = ann.run("run", f"--env={environment}", "printenv", "DATABASE_URL").stdout
-        database = url.split("@")[1].split("/")[0]
         for host in own_hosts:
+            place = (f"--env={environment}", f"--host={host}")
+            url = ann.run("run", *place, "printenv", "DATABASE_URL").stdout
+            database = url.split("@")[1].split("/")[0]
             # Map each address on which either environment listens to the user who owns it.
             users = listeners[hosts[0]] | listeners[hosts[1]]
             for target, user in listeners[host].items():
