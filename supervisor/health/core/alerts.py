@@ -34,6 +34,8 @@ REPORTED_KINDS: Final = (
     ProblemKind.NO_HOST,
     ProblemKind.CHECK_FAILED,
 )
+# The notifier does not know that the failure of a host explains these, such as failing requests.
+DEGRADATIONS: Final = (ProblemKind.INCIDENT, ProblemKind.DEGRADED)
 REPORT_AFTER_S: Final = 45.0  # This is longer than an election, or a restart and the next check.
 
 
@@ -115,7 +117,8 @@ def find_additions(
     for item, root in verdict.roots.items():
         # A group's own incidents, and those of its hosts, have rules in the notifier.
         is_elsewhere = item in added or root in added or root.group not in ("", item.group)
-        if is_elsewhere and get_key(item) not in ("", get_key(root)):
+        has_no_rule = item.kind in DEGRADATIONS and not root.group
+        if (is_elsewhere or has_no_rule) and get_key(item) not in ("", get_key(root)):
             cause_keys[get_key(item)] = get_key(root)
     unique = {symptom.key: symptom for symptom in added.values()}
     dismissed_keys = frozenset(

@@ -85,8 +85,8 @@ class MonitoredProject:
             return [(check["kind"], check["command"]) for check in failed] == expected
 
         until("the status names the same cause and remedy", status_agrees, interval_s=10)
-        (alert,) = self.alerts
-        return alert["data"]
+        assert len(self.alerts) == 1, [alert["text"] for alert in self.alerts]
+        return self.alerts[0]["data"]
 
     def run_remedy(self, command):
         """Run the command that an alert suggests."""
