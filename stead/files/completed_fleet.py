@@ -39,6 +39,7 @@ class FleetWithBackups(FleetFile, frozen=True, kw_only=True):
     # A rename that lacks the backup key is refused later, together with all else that it lacks.
     missing_key: SteadError | None = None
     exposed_secrets: tuple[str, ...] = ()  # They get new values, and not those in the backups.
+    moved_backups: tuple[str, ...] = ()  # The services whose new hosts have got their backups.
     restored_services: tuple[str, ...] = ()  # Those whose data this apply replaces.
     # By group, the variables that replace those which a project has in the ring.
     restored_variables: dict[str, dict[str, object]] = field(default_factory=dict)

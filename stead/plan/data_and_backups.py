@@ -161,7 +161,7 @@ def plan_data_risks(
     yield from _plan_missing_backups(fleet, new, state)
     yield from _plan_unread_backups(fleet)
     yield from _plan_data_left_behind(fleet, new, state)
-    yield from plan_lost_backups(new, state)
+    yield from plan_lost_backups(new, state, fleet.moved_backups)
 
 
 def _plan_unread_backups(fleet: CompletedFleet) -> Iterator[PlanLine]:

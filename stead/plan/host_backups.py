@@ -153,10 +153,16 @@ def _list_sole_writers(
     return [host for host in writers if host in leaving_ids and writers[host] not in kept_ids]
 
 
-def plan_lost_backups(new: Declaration, state: RingState) -> Iterator[PlanLine]:
-    """Yield a risk for each service that has backups on a host that leaves the fleet."""
+def plan_lost_backups(
+    new: Declaration, state: RingState, moved: Collection[str] = ()
+) -> Iterator[PlanLine]:
+    """Yield a risk for each service that has backups on a host that leaves the fleet.
+
+    The command has copied the backups of the `moved` services to their new hosts.
+    """
     for item in list_lost_backups(state, list_unlisted_ids(new, state)):
-        if item.is_listed:
+        is_moved = item.service in moved and item.place == new.backups.place
+        if item.is_listed and not is_moved:
             risk = plan_risk(f"lost backups of {item.service}", item.describe(), item.advice)
             yield replace(risk, shown_reason=None)  # The advice is useless after the confirmation.
 

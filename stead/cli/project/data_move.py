@@ -17,6 +17,7 @@ from stead.cli.project import connecting
 from stead.cli.project.backup_choice import Choice
 from stead.cli.project.backup_gathering import BackupGathering
 from stead.cli.project.data_recovery import place_services
+from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.hosts.login import Login
@@ -76,16 +77,21 @@ def bring_combined_backups(target: Target, fleet: FleetFile, state: RingState) -
         BackupGathering(target.ring, state, fleet, hosts, cleanup).bring_combined(hosts)
 
 
-def bring_backups(target: Target, fleet: FleetFile, state: RingState, cleanup: ExitStack) -> None:
-    """Give the services' new hosts the backups that would otherwise stay behind."""
+def bring_backups(
+    target: Target, fleet: FleetFile, state: RingState, cleanup: ExitStack
+) -> FleetFile:
+    """Give the new hosts the backups that would stay behind, and return a file that says so."""
     if fleet.backups.place != state.fleet.declaration.backups.place:
-        return
+        return fleet
     keep_key(target.ring, state)
     before = placement.place_services(state.fleet.declaration, state)
     after = place_services(target, fleet, state)
     new_hosts = sorted(set[str]().union(*after.values()))
     gathering = BackupGathering(target.ring, state, fleet, new_hosts, cleanup)
+    moved = []
     for name in state.fleet.declaration.backups.services:
         hosts = after.get(name, set())
         if hosts and hosts.isdisjoint({*before[name], *list_copy_hosts(state, name)}):
             gathering.bring(name, min(hosts), Choice(at=LATEST))
+            moved.append(name)
+    return replace(FleetWithBackups.start_from(fleet), moved_backups=tuple(moved))

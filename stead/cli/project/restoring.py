@@ -223,8 +223,7 @@ class Restore:
         def bring_backups(
             target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState
         ) -> tuple[FleetFile, ApplyOptions]:
-            data_move.bring_backups(target, fleet, state, self._cleanup)
-            return fleet, options
+            return data_move.bring_backups(target, fleet, state, self._cleanup), options
 
         labels = {login.label for login in destination.project.hosts}
         leaving = tuple(

@@ -383,8 +383,9 @@ def power_off_during_move(ann: Laptop, lab: Lab, host: str) -> None:
     """Restore onto a new host, and switch that off as soon as the ring has given it the data."""
     with ann.start("restore", f"--host={host}", "--yes") as process:
         assert process.stdout is not None
-        read_until(process, "setting up the hosts")
+        read_until(process, "+ add host")
         read_until(process, "published revision")
+        time.sleep(1)  # Let the old host learn of the revision.
         lab.power_off(host)
         print(process.stdout.read(), flush=True)
     assert process.returncode != 0
