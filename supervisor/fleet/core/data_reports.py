@@ -384,6 +384,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         known: The latest generation, or None if the service has never had data.
         held: The generation of the data directory, if the service has started with it here.
+        holder_id: The member ID under which this host was last meant to have that data.
         inode: The data directory's inode at that time, if the directory cannot be marked.
         checkpoint: That of the data directory, for the case that it cannot be marked.
         latest_checkpoint: The latest one that this host has given out or has found in a backup.
@@ -403,6 +404,7 @@ class LocalData(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     known: Generation | None = None
     held: Generation | None = None
+    holder_id: str = ""
     inode: int = 0
     checkpoint: Checkpoint = Checkpoint()
     latest_checkpoint: Checkpoint = Checkpoint()

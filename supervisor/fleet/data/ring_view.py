@@ -226,6 +226,16 @@ class RingView:
         return not set(roles).isdisjoint(self.declared.roles)
 
     @property
+    def has_former_identity_data(self) -> bool:
+        """Whether this host has the data only from before it became a new member.
+
+        That happens when its disk returns to a snapshot. The data may then lack the last writes, so
+        it counts again only once a file gives this member the service.
+        """
+        is_other = self.records.get(self.name).holder_id not in ("", self.own_id)
+        return is_other and not self.is_assigned(self.own_id)
+
+    @property
     def has_several_hosts(self) -> bool:
         """Whether the file allows more than one instance.
 

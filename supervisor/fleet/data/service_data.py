@@ -171,9 +171,10 @@ class ServiceData:
 
     def build_report(self, view: RingView) -> DataReport:
         local = view.records.get(self._name)
+        holds_known = local.holds_known and (local.has_had_files or not self._is_empty_member())
         return DataReport(
             known=local.known,
-            holds_known=local.holds_known and (local.has_had_files or not self._is_empty_member()),
+            holds_known=holds_known and not view.has_former_identity_data,
             staged=local.staged,
             timeline=self._timeline,
             is_emptied=self._is_running_emptied,
@@ -254,6 +255,8 @@ class ServiceData:
         )
 
     def _has_usable_data(self, view: RingView, seen: Situation | None) -> bool:
+        if view.has_former_identity_data:
+            return False
         if seen is not None:
             return self._find_obstacle(view, seen) is None
         if not self._is_guarded(view):
@@ -407,6 +410,8 @@ class ServiceData:
         directory = self._host.root.service(self._service_name) / "data"
         needs_no_inode = view.records.get(self._name).has_joined or write_mark(directory, held)
         inode = 0 if needs_no_inode else read_mark(directory).inode
+        if view.is_assigned(view.own_id):
+            changes["holder_id"] = view.own_id
         view.records.save(self._name, held=held, inode=inode, is_retired=False, **changes)
 
     def _step_service(self, view: RingView, service: Service, seen: Situation) -> float:

@@ -183,17 +183,24 @@ class Observer:
             )
 
     def _observe_backups(self) -> Iterator[Observation]:
+        incident_keys = {
+            symptom.group: symptom.key
+            for symptom in self._evidence.symptoms
+            if symptom.kind is IncidentKind.BACKUP
+        }
         for status in self._evidence.data:
             if not status.problem:
                 continue
+            group = self._groups.get(status.service, status.service)
             for member_id in status.failing_hosts or [status.backup_host]:
                 yield Observation(
                     kind=ProblemKind.BACKUP,
                     need=Need.BACKUP,
-                    group=self._groups.get(status.service, status.service),
+                    group=group,
                     host=self._name_member(member_id),
                     reason=status.problem,
                     next_step=f"fix the cause, and run: stead backup --service {status.service}",
+                    incident_key=incident_keys.get(group, ""),
                 )
 
     def _observe_secrets(self) -> Iterator[Observation]:

@@ -384,6 +384,7 @@ def test_the_data_of_a_host_with_a_new_identity_is_restored_instead_of_moved(pro
     deploy_with_server(project)
     reverted = project.fleet.hosts[1]
     reverted.power_off()
+    project.fleet.wait(60)
     (get_data_dir(reverted, SERVER) / "1").rename(get_data_dir(reverted, SERVER) / "0")
     for name in KEY_FILES:
         next(reverted.root.path.rglob(name)).unlink()
