@@ -25,7 +25,7 @@ EVERYDAY_COMMANDS: Final = {
     },
 }
 # Beside stead.toml, these do so too, once the fleet has taken the project over.
-HANDED_OVER_COMMANDS: Final = ("backup", "status")
+HANDED_OVER_COMMANDS: Final = ("backup", "status", "maintenance", "password")
 # The output of these commands is data, in which nothing may be rewritten as a hint.
 RAW_OUTPUT_COMMANDS: Final = (
     *("aws ", "config ", "export", "file ", "metrics", "origin ", "pkg "),
