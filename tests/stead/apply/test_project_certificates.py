@@ -7,10 +7,13 @@ from supervisor.model.reverse_proxy import PROXY_GROUP
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.locked_ring import lock, people
 from tests.support.sim.fleet.owner_files import BAD, GOOD, apply, build_file, refuse
 from tests.support.sim.fleet.owners import is_healthy
 from tests.support.sim.fleet.service import CRASHES
 from tests.support.sim.fleet.sites import get_certificate_path, serving_sites
+
+__all__ = ["people"]  # A fixture.
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 OLD, NEW = (f"https://{name}.test/directory" for name in ("old", "new"))
@@ -55,6 +58,14 @@ def test_a_key_follows_the_hosts_of_its_project(fleet):
     apply(fleet, "shop", build_site("shop", hosts="h1 h3"))
     assert list_key_holders(fleet, "shop") == ["h1", "h3"]
     apply(fleet, "shop", build_site("shop", hosts="h1 h3"), "--dry-run")
+
+
+def test_a_key_follows_the_hosts_in_a_locked_ring(fleet, people):
+    lock(fleet.hosts[0], people)
+    apply(fleet, "shop", build_site("shop", hosts="h1 h3"))
+    apply(fleet, "wiki", build_site("wiki", hosts="h1"))
+    assert list_key_holders(fleet, "shop") == ["h1", "h3"]
+    assert list_key_holders(fleet, "wiki") == ["h1"]
 
 
 def test_a_key_is_shared_without_isolation_and_restricted_again_with_it(fleet):
