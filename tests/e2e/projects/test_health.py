@@ -159,7 +159,9 @@ def check_web_ui_rolls_back(ann, lab, host):
         return subprocess.check_output([*lab.nsenter, *command], text=True)
 
     # The web UI's login link works only once, and its rollback form rejects stale requests.
-    with copy(ann).enter_lab_network().start("open", "--no-browser") as process:
+    visitor = copy(ann)
+    visitor.env = dict(ann.env)
+    with visitor.enter_lab_network().start("open", "--no-browser") as process:
         try:
             link = next(line.strip() for line in process.stdout if line.startswith("http://"))
             page = get(link)
