@@ -46,7 +46,7 @@ from stead.plan.declaration import (
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.host_setup import HostSetup
 from stead.plan.implied.complete import Completion, complete_file
-from stead.plan.leaving_hosts import list_lost_hosts
+from stead.plan.leaving_hosts import list_lost_hosts, list_spared_hosts
 from stead.plan.lines import PlanLine, hide_placeholders
 from stead.plan.placement import Layout
 from stead.plan.planner import LoginInputs, PlanInputs, build_plan
@@ -178,14 +178,26 @@ def find_releases(
 
 
 def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> FleetPlan:
-    """Validate the file and compare it with the ring, without changing anything."""
+    """Validate the file and compare it with the ring, without changing anything.
+
+    A rotation for a lost host must not keep the file from repairing an outage. If it cannot begin
+    now, the plan names the password as a risk instead.
+    """
+    if exposed := list_exposed_passwords(target, built, options):
+        rotating = replace(options, rotated_secrets=(*options.rotated_secrets, *exposed))
+        with suppress(SteadError):
+            if not (plan := compare_with_ring(target, built, rotating)).obstacles:
+                return plan
+    return compare_with_ring(target, built, options)
+
+
+def compare_with_ring(target: Target, built: BuiltFleet, options: ApplyOptions) -> FleetPlan:
     ring, setup, state, releases = target.ring, target.setup, built.state, built.releases
     layout = placement.build_layout(built.fleet, state, setup)
     completion = complete_fleet(target, built, layout, options)
     # The versions of the secrets are a part of the declaration, and depend only on its hosts.
     only_hosts = Declaration(hosts=layout.hosts)
-    rotations = choose_rotations(target, completion.fleet, layout, state, options)
-    secrets = read_inputs(ring, completion.fleet, only_hosts, state, setup, rotations)
+    secrets = read_inputs(ring, completion.fleet, only_hosts, state, setup, options.rotated_secrets)
     fleet = choose_secret_versions(secrets, options.earlier_secrets)
     certificates = fetch_certificates(ring, fleet, state)
     staged_authority = choose_staged_authority(replace(secrets, fleet=fleet), certificates)
@@ -231,16 +243,17 @@ def read_plan(target: Target, built: BuiltFleet, options: ApplyOptions) -> Fleet
     )
 
 
-def choose_rotations(
-    target: Target, fleet: CompletedFleet, layout: Layout, state: RingState, options: ApplyOptions
-) -> tuple[str, ...]:
-    """Return the secrets that the user rotates, and the passwords of the hosts that are lost."""
-    if target.logins is None or not options.expels_hosts:
-        return options.rotated_secrets
-    lost_ids = list_lost_hosts(Declaration(former_hosts=list_former_hosts(layout, state)), state)
-    exposed = lost_readers.choose_rotations(state, lost_ids, fleet.services)
-    generated = (name for name in exposed if name in fleet.implied_secrets)
-    return tuple(dict.fromkeys([*options.rotated_secrets, *generated]))
+def list_exposed_passwords(target: Target, built: BuiltFleet, options: ApplyOptions) -> list[str]:
+    """Return the generated passwords that are known to the lost hosts which this apply expels."""
+    if target.logins is None or not options.expels_hosts or options.is_rollback:
+        return []
+    state = built.state
+    former_ids = list_former_hosts(placement.build_layout(built.fleet, state, target.setup), state)
+    former = Declaration(former_hosts=former_ids, spared_hosts=list_spared_hosts(former_ids, state))
+    names = lost_readers.choose_rotations(
+        state, list_lost_hosts(former, state), built.fleet.services
+    )
+    return [name for name in names if name not in {*built.fleet.secrets, *options.rotated_secrets}]
 
 
 def complete_fleet(

@@ -24,8 +24,9 @@ EVERYDAY_COMMANDS: Final = {
         for name in ("shell", "dump", "import", "tunnel")
     },
 }
+SITE_COMMANDS: Final = ("maintenance", "password")
 # Beside stead.toml, these do so too, once the fleet has taken the project over.
-HANDED_OVER_COMMANDS: Final = ("backup", "status", "maintenance", "password")
+HANDED_OVER_COMMANDS: Final = ("backup", "status", *SITE_COMMANDS)
 # The output of these commands is data, in which nothing may be rewritten as a hint.
 RAW_OUTPUT_COMMANDS: Final = (
     *("aws ", "config ", "export", "file ", "metrics", "origin ", "pkg "),

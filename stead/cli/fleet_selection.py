@@ -8,6 +8,7 @@ from stead.cli.fleet_commands import (
     EVERYDAY_COMMANDS,
     HANDED_OVER_COMMANDS,
     RAW_OUTPUT_COMMANDS,
+    SITE_COMMANDS,
     CommandLine,
     find_scope,
     is_local_command,
@@ -43,7 +44,7 @@ def run_for_fleet(
         except ConflictError as error:
             if not is_left_to_fleet(line, error):
                 raise
-        fleet_line = plain_line._replace(arguments=[f"--env={FLEET_FILE}", *plain_line.arguments])
+            fleet_line = address_fleet(plain_line, str(error.data["service"]))
         return run_for_fleet(fleet_line.to_args(), run_here, run_without_fleet)
     if line.options & {"-h", "--help"}:
         return run_here(plain_line.to_args(), invocation)
@@ -79,6 +80,14 @@ def is_left_to_fleet(line: CommandLine, error: ConflictError) -> bool:
     if not is_refused or not Path(FLEET_FILE).is_file():
         return False
     return error.data["service"] in read_fleet(Selector()).services
+
+
+def address_fleet(line: CommandLine, service: str) -> CommandLine:
+    """Return a project's command line for the fleet that has taken its service over."""
+    options = [f"--env={FLEET_FILE}"]
+    if line.path in SITE_COMMANDS:
+        options.append(f"--service={service}")
+    return line._replace(arguments=[*options, *line.arguments])
 
 
 def run_in_scope(

@@ -16,6 +16,7 @@ from stead.hosts.login import Login
 from stead.plan.build_records import NO_RECORDS, Records
 from stead.plan.configuration import build_scopes
 from stead.plan.host_setup import HostSetup
+from stead.plan.leaving_hosts import list_spared_hosts
 from stead.plan.placement import Layout, build_layout, list_pinned
 from stead.plan.postgresql_versions import find_former_version, find_upgrade
 from stead.plan.present_secret_versions import declare_versions
@@ -55,6 +56,7 @@ def build_declaration(
 ) -> Declaration:
     """Return a file's declaration. `records` has the builds, and the keys that signed them."""
     previous, unstopped = state.fleet.declaration, fleet.unstopped_hosts
+    former_hosts = list_former_hosts(layout, state)
     return Declaration(
         owner=fleet.owner,
         defaults_version=DEFAULTS_VERSION,
@@ -94,7 +96,8 @@ def build_declaration(
         secret_versions=declare_versions(fleet, state),
         reader_roles=fleet.reader_roles,
         withdrawn_webhook_stamp=find_withdrawn_webhook(fleet, state),
-        former_hosts=list_former_hosts(layout, state),
+        former_hosts=former_hosts,
+        spared_hosts=list_spared_hosts(former_hosts, state),
         former_projects=previous.former_projects,
         removed_hosts=_list_removed_hosts(fleet, state),
         project_backups=previous.project_backups,

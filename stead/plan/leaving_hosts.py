@@ -30,15 +30,29 @@ def list_leaving_hosts(declaration: Declaration, state: RingState) -> list[Fleet
 def list_lost_hosts(declaration: Declaration, state: RingState) -> list[str]:
     """Return the IDs of the unreachable hosts that have left the file, but have the ring key."""
     lost = set(declaration.former_hosts).difference(state.list_reachable(), state.facts.expelled)
+    lost.difference_update(declaration.spared_hosts)
     return sorted(member_id for member_id in lost if _is_unused(member_id, state))
 
 
+def list_spared_hosts(former_ids: Iterable[str], state: RingState) -> tuple[str, ...]:
+    """Return the former hosts that run services of no owner, or did so when they were last seen."""
+    earlier = state.fleet.declaration.spared_hosts
+    return tuple(
+        member_id
+        for member_id in former_ids
+        if _has_other_services(member_id, state)
+        or (member_id in earlier and not state.is_reachable(member_id))
+    )
+
+
 def _is_unused(member_id: str, state: RingState) -> bool:
-    if member_id in state.list_foreign_hosts():
-        return False
+    return not (member_id in state.list_foreign_hosts() or _has_other_services(member_id, state))
+
+
+def _has_other_services(member_id: str, state: RingState) -> bool:
     if (host := state.members.get(member_id)) is None:
-        return True
-    return not host.claimed_roles and list_services(host, state) <= _list_managed_services(host)
+        return False
+    return bool(host.claimed_roles or list_services(host, state) - _list_managed_services(host))
 
 
 def list_services(host: FleetHost, state: RingState) -> set[str]:
@@ -72,12 +86,21 @@ def describe_removal(host: FleetHost) -> PlanLine:
     return PlanLine("expel", f"host {host.label}", reason, is_removal=True)
 
 
-def describe_loss(member_id: str, state: RingState) -> PlanLine:
-    entries = {host.member_id: key for key, host in state.fleet.declaration.hosts.items()}
-    name = entries.get(member_id) or state.name_members([member_id])[0]
+def find_entry(member_id: str, state: RingState) -> str:
+    """Return the line of [hosts] that the published declaration has for a member, or ""."""
+    hosts = state.fleet.declaration.hosts.items()
+    return next((entry for entry, host in hosts if host.member_id == member_id), "")
+
+
+def describe_loss(member_id: str, declaration: Declaration, state: RingState) -> PlanLine:
+    entry = find_entry(member_id, state)
+    if entry in declaration.hosts:
+        reason = "the host has been replaced, so the ring gets a new key"
+        return PlanLine("expel", f"the former member of {entry}", reason, is_removal=True)
     reason = (
-        "it has left the file and is unreachable, so the ring key is replaced; keep it shut down, "
-        "because it would start its services again"
+        "it has left the file and does not respond, so the ring gets a new key; unless SSH reaches "
+        "it, keep it shut down, because it would start its services again"
     )
     advice = "start the host, so that Stead can stop it and delete its secrets"
+    name = entry or state.name_members([member_id])[0]
     return PlanLine("expel", f"host {name}", reason, is_removal=True, advice=advice)

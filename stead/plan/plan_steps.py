@@ -219,6 +219,7 @@ class ExpelHosts(Struct, frozen=True, kw_only=True):
 
     lines: tuple[PlanLine, ...]
     member_ids: frozenset[str]
+    lost_entries: tuple[str, ...] = ()  # The logins of those whose supervisors do not respond.
 
 
 class ReportFailedHosts(Struct, frozen=True, kw_only=True):

@@ -296,6 +296,7 @@ def _keep_derived_fields(new: Declaration, state: RingState) -> Declaration:
         reader_roles=new.reader_roles if old.reader_roles else {},
         needs=old.needs,
         choices=old.choices,
+        spared_hosts=old.spared_hosts,
         staged_authority=old.staged_authority if has_same_authority else new.staged_authority,
         secret_versions=former_versions | new.secret_versions,
     )
@@ -362,11 +363,17 @@ def _plan_expulsion(new: Declaration, state: RingState) -> plan_steps.ExpelHosts
         host.member_id: leaving_hosts.describe_removal(host)
         for host in leaving_hosts.list_leaving_hosts(new, state)
     }
+    lost_entries = []
     for member_id in leaving_hosts.list_lost_hosts(new, state):
-        lines[member_id] = leaving_hosts.describe_loss(member_id, state)
+        lines[member_id] = leaving_hosts.describe_loss(member_id, new, state)
+        entry = leaving_hosts.find_entry(member_id, state)
+        if "@" in entry and entry not in new.hosts:
+            lost_entries.append(entry)
     if not lines:
         return None
-    return plan_steps.ExpelHosts(lines=tuple(lines.values()), member_ids=frozenset(lines))
+    return plan_steps.ExpelHosts(
+        lines=tuple(lines.values()), member_ids=frozenset(lines), lost_entries=tuple(lost_entries)
+    )
 
 
 def _warn_about_unchecked_groups(inputs: PlanInputs) -> list[str]:

@@ -40,13 +40,16 @@ def choose_rotations(
 
 
 def _list_keys_with_known_value(state: RingState, member_ids: set[str]) -> set[str]:
-    """Return each GROUP:KEY whose declared version one of the members can read."""
+    """Return each GROUP:KEY whose declared version one of the members can or could read."""
     declaration, known = state.fleet.declaration, set()
     for group in declaration.list_groups():
-        for name, secret in state.get_group(group).secrets.items():
+        facts = state.get_group(group)
+        was_removed = not member_ids.isdisjoint(facts.excluded)
+        for name, secret in facts.secrets.items():
             key, version = split_name(name)
             is_declared = version == declaration.secret_versions.get(f"{group}:{key}", 0)
-            if is_declared and not member_ids.isdisjoint(secret.readers):
+            is_reader = not member_ids.isdisjoint(secret.readers)
+            if is_declared and (is_reader or (was_removed and secret.is_exposed)):
                 known.add(f"{group}:{key}")
     return known
 

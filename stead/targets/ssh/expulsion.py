@@ -15,6 +15,7 @@ from contextlib import ExitStack, suppress
 from stead.hosts.fleet_operations import ReplaceDepotToken
 from stead.hosts.operations import ExportRingKey
 from stead.plan import leaving_hosts
+from stead.plan.plan_steps import ExpelHosts
 from stead.targets.cloud import RingKeyCopy
 from stead.targets.ssh import teardown
 from stead.targets.ssh.connections import Connections
@@ -29,29 +30,45 @@ from supervisor.model.messages.ring import DepartRing
 
 
 def expel_idle_hosts(
-    connections: Connections, planned_ids: Collection[str], store_ring_key: RingKeyCopy | None
+    connections: Connections, step: ExpelHosts, store_ring_key: RingKeyCopy | None
 ) -> None:
     """Stop and expel those of the planned members that are lost, or have unloaded by now."""
-    state = connections.read_state(connections.contact)
+    state, planned_ids = connections.read_state(connections.contact), step.member_ids
     member_ids = [
         host.member_id
         for host in leaving_hosts.list_leaving_hosts(state.fleet.declaration, state)
         if host.member_id in planned_ids and not leaving_hosts.list_services(host, state)
     ]
     entries = _find_entries(connections, member_ids)
-    surveys = teardown.survey_hosts(connections, list(entries.values()))
+    stopped_entries = _list_stopped_hosts(connections, step.lost_entries)
+    surveys = teardown.survey_hosts(connections, [*entries.values(), *stopped_entries])
     teardown.stop_hosts(connections, list(surveys), purge=False, leaves_ring=True)
     lost_ids = leaving_hosts.list_lost_hosts(state.fleet.declaration, state)
     lost_ids = [member_id for member_id in lost_ids if member_id in planned_ids]
     expel_members(connections, [*member_ids, *lost_ids], store_ring_key)
     stopped = {key for key, entry in entries.items() if entry not in connections.failures}
-    if names := state.name_members(set(member_ids) - stopped):
+    uncleaned = filter(connections.failures.__contains__, stopped_entries)
+    if names := [*state.name_members(set(member_ids) - stopped), *uncleaned]:
         raise UnavailableError(
             summarize_names(names),
             "is expelled, but could not be stopped over SSH, and still has copies of secrets; "
             "the rest of the file was applied",
             next="stead host remove USER@HOST, or erase the host's disk",
         )
+
+
+def _list_stopped_hosts(connections: Connections, entries: Sequence[str]) -> list[str]:
+    """Return the ring's hosts that SSH reaches without a supervisor, as after `stead down`."""
+    stopped: list[str] = []
+
+    def inspect(entry: str) -> None:
+        survey, own = connections.survey(entry), connections.survey(connections.contact)
+        if not (survey.runs_supervisor or survey.ring_keys.isdisjoint(own.known_ring_keys)):
+            stopped.append(entry)
+
+    connections.add_former_hosts(entries)
+    connections.try_each(inspect, entries, is_quiet=True)
+    return sorted(stopped)
 
 
 def _find_entries(connections: Connections, member_ids: Collection[str]) -> dict[str, str]:

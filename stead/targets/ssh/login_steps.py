@@ -51,6 +51,6 @@ class SshLogins:
             case plan_steps.CopyRingKeyToCloud():
                 expulsion.update_key_copy(self._connections, self._store_ring_key)
             case plan_steps.ExpelHosts():
-                expulsion.expel_idle_hosts(self._connections, step.member_ids, self._store_ring_key)
+                expulsion.expel_idle_hosts(self._connections, step, self._store_ring_key)
             case _:
                 assert_never(step)

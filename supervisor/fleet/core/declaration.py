@@ -269,6 +269,8 @@ class Declaration(Struct, frozen=True, kw_only=True, omit_defaults=True):
     # The IDs of hosts that have left the file, but may still have the ring key or a secret. The
     # other hosts use this list to revoke their access, and to stop waiting for them.
     former_hosts: tuple[str, ...] = ()
+    # Those of them that something else uses. The ring cannot tell that while they are unreachable.
+    spared_hosts: tuple[str, ...] = ()
     former_projects: tuple[str, ...] = ()  # The owners that the fleet file has taken over.
     project_backups: DeclaredBackups = DeclaredBackups()  # Those of the project at that time.
     # The entries of a project's lost hosts, which are expelled, and which its commands try to stop.

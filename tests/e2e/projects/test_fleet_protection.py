@@ -156,6 +156,20 @@ def test_deleting_the_line_of_a_lost_host_replaces_the_ring_key(lab, ann):
     ann.run("status", "--check")
 
 
+def test_a_host_that_leaves_a_stopped_fleet_loses_its_secrets(lab, ann):
+    first, second = lab.boot(2)
+    create_repository(ann, first, second)
+    ann.run("apply")
+    key = read_ring_keys(lab, first)
+    ann.run("down", "--yes")
+    ann.commit("fleet.toml", format_hosts(second), "")
+
+    ann.run("apply", "--yes")
+
+    assert read_ring_keys(lab, first) not in ("", key)
+    assert read_ring_keys(lab, second) == ""
+
+
 def start_older_fleet(lab, ann, hosts):
     """Apply a fleet without isolation with Stead 0.5.0."""
     old = OldLaptop(lab, build_released("5c25f994"), ann.home)

@@ -5,6 +5,7 @@ import pytest
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.fleet_files import apply, refuse
 from tests.support.sim.fleet.logins import Logins, publish_client, publish_server
+from tests.support.sim.fleet.owners import read_state
 from tests.support.sim.fleet.tunnels import linking_hosts
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
@@ -84,3 +85,41 @@ def test_the_next_apply_expels_the_host_and_rotates_nothing_again(fleet):
     assert list_ring_keys(fleet.hosts[0]).isdisjoint(known_keys)
     assert logins.list_used() == rotated
     apply(fleet, REDUCED_FILE, "--dry-run")
+
+
+def test_a_host_that_is_lost_after_it_has_left_the_file_loses_its_login(fleet):
+    logins = Logins(fleet, "postgresql")
+    apply(fleet, FILE, "--yes")
+    known_logins = logins.list_accepted()
+    apply(fleet, REDUCED_FILE, "--yes", "--wait=0")
+    fleet.wait(90)
+    lose_third_host(fleet, is_forgotten=False)
+
+    apply(fleet, REDUCED_FILE, "--yes")
+    fleet.wait(60)
+
+    assert logins.list_accepted().isdisjoint(known_logins)
+
+
+def test_a_former_host_with_another_service_is_not_expelled_while_it_is_off(fleet):
+    apply(fleet, FILE, "--yes")
+    shared, keys = fleet.hosts[2], list_ring_keys(fleet.hosts[2])
+    fleet.publish("t/web/1")
+    shared.load("t/web")
+    apply(fleet, REDUCED_FILE, "--yes")
+    shared.power_off()
+    fleet.wait(90)
+
+    apply(fleet, REDUCED_FILE, "--yes")
+
+    assert list_ring_keys(fleet.hosts[0]) == keys
+
+
+def test_another_missing_host_does_not_block_the_removal(fleet):
+    apply(fleet, FILE, "--yes")
+    fleet.hosts[1].power_off()
+    lose_third_host(fleet, is_forgotten=False)
+
+    apply(fleet, REDUCED_FILE, "--yes", code=7)
+
+    assert read_state(fleet.hosts[0], "").declaration.hosts.keys() == {"h1", "h2"}

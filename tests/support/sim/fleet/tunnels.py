@@ -109,7 +109,8 @@ class SimulatedLogins:
 
 
 def build_target(fleet, *, ring, setup, machines):
-    member_ids = {host.name: host.internals.sys.member_id for host in fleet.hosts}
+    running = (host for host in fleet.hosts if host.is_powered)
+    member_ids = {host.name: host.internals.sys.member_id for host in running}
     setup = replace(setup, member_ids=member_ids)
     return Target(ring=ring, setup=setup, machines=machines, logins=SimulatedLogins(fleet, ring))
 
