@@ -361,7 +361,8 @@ class DataRecovery:
         """Give a new ring the saved variables, and passwords that the lost hosts do not know."""
         project, application = self._project, self._project.service
         kinds = [name_kind(project, name) for name in fleet.services if name != application]
-        for line in describe_exposure(project, saved, has_servers=bool(kinds)):
+        servers = {name: item.group for name, item in fleet.saved.items() if name != application}
+        for line in describe_exposure(project, saved, servers):
             say(line)
         logins = {kind: name_login_secret(application, kind) for kind in kinds}
         fleet = replace(fleet, exposed_secrets=tuple(logins.values()))

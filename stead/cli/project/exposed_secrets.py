@@ -6,6 +6,7 @@ comes from elsewhere or may encrypt data, so it stays valid, and the command nam
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -44,14 +45,20 @@ def _find_generated_password(saved: SavedGroup) -> str | None:
     return urlsplit(value).password  # Stead 0.5.0 has stored the whole URL.
 
 
-def describe_exposure(project: Project, saved: SavedGroup, *, has_servers: bool) -> list[str]:
+def describe_exposure(
+    project: Project, saved: SavedGroup, servers: Mapping[str, SavedGroup]
+) -> list[str]:
+    """Say which secrets are replaced, and which stay. `servers` has their settings by service."""
     _, secrets = read_saved_variables(saved, str(project.group), {})
     kept = {key.removeprefix("env.") for key in (*secrets, *read_generated_secrets(saved))}
+    for name, settings in servers.items():
+        _, secrets = read_saved_variables(settings, f"{name}.default", {})
+        kept.update(f"{key} of {name}" for key in secrets)
     kept.add(BACKUP_KEYS)
     if project.domains and project.certificate_authority != NO_AUTHORITY:
         kept.add(TLS_KEYS)
     lines = []
-    if has_servers:
+    if servers:
         lines.append(
             "the databases get new passwords, because the former hosts know the old ones; any "
             "copy that you use elsewhere stops working"
