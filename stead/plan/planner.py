@@ -112,7 +112,7 @@ def build_plan(inputs: PlanInputs) -> FleetPlan:
     tls_keys = plan_tls_keys(inputs.secrets, discarded=list_lost_keys(inputs.secrets))
     first_rules, last_rules = plan_proxy_settings(fleet, state)
     preparations += [*tls_keys.first_steps, *first_rules]
-    site_steps = (*last_rules, *tls_keys.last_steps)
+    site_steps: list[ShownStep] = [*last_rules, *tls_keys.last_steps]
     configs = {name: verdict.config for name, verdict in verdicts.items()}
     refuse_leaving_leaders(new, state, configs)
     refuse_stranded_data(new, state)

@@ -5,12 +5,16 @@ from unittest.mock import patch
 
 import pytest
 
+from stead.hosts import local_backup_keys
+from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
+from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION
 from tests.support.sim.fleet.fleet import simulated_fleet
 from tests.support.sim.fleet.owners import owned_by
 from tests.support.supervisor.simulated_programs import fails
 
 pytestmark = pytest.mark.simulation
+environ = fleet_files.environ
 FILE = """
 fleet.name = "{name}"
 hosts = {{ h1 = ["web"] }}
@@ -46,8 +50,10 @@ def test_an_alert_of_staging_never_leads_to_production(tmp_path, environment, fi
 
 
 @pytest.mark.long
-def test_the_alerts_of_a_project_name_it_and_one_of_its_commands(tmp_path):
+def test_the_alerts_of_a_project_name_it_and_one_of_its_commands(tmp_path, environ, monkeypatch):
     events = []
+    environ |= BACKUP_KEY
+    monkeypatch.setattr(local_backup_keys, "get_state_dir", lambda: tmp_path / "state")
 
     async def notify(batch):
         events.extend(batch)
@@ -65,9 +71,15 @@ def test_the_alerts_of_a_project_name_it_and_one_of_its_commands(tmp_path):
         first, second = fleet.add_hosts(2)
         fleet.wait(5)
         text = 'hosts = { h1 = ["web"], h2 = ["web"] }\n'
+        text += f'fleet = {{ backup-to = "{LOCATION}", backup-at = "* * * * *" }}\n'
         text += 'service.web-staging = { ident = "t/web", roles = ["web"] }'
         with owned_by("web.staging"):
-            run(first, "apply", "-", "--yes", stdin=text)
+            fleet_files.create_token(fleet, environ)
+            fleet_files.apply(fleet, text, "--yes")
+        fleet.data_worker.problem = "the access key has expired"
+        fleet.wait(120)
+        assert await_alert("backup problem")["command"] == "stead backup --env staging"
+
         first.stub_hook("web-staging", "run", fails(1))
         first.exit("web-staging", code=1)
 
