@@ -92,6 +92,9 @@ class HostChange:
             if not contact and self._options.is_restore:
                 self._abandoned_entries = self._list_abandoned(earlier)
                 connections.enter_context(undoing_failure(self._checkout, connections))
+        # An interrupted command may have left a host in the ring that only the saved file names.
+        previous = {login.to_entry() for login in self._checkout.previous_hosts}
+        connections.add_former_hosts(sorted(previous.difference(connections.entries)))
         advise_for_project(self._project, [*declaration.hosts, *connections.former_logins])
         connections.fleet = replace(connections.fleet, name=connections.ring_name or ring_name)
         if not contact:

@@ -82,7 +82,7 @@ def _find_entries(connections: Connections, member_ids: Collection[str]) -> dict
     declared = connections.former_members
     candidates = {declared[member_id] for member_id in member_ids if member_id in declared}
     if not declared.keys() >= set(member_ids):  # An earlier revision has dropped a line.
-        candidates.update(list_earlier_hosts(connections.fleet))
+        candidates.update(list_earlier_hosts(connections.fleet), connections.former_logins)
         candidates.difference_update(connections.fleet.hosts)
         connections.add_former_hosts(candidates)
     connections.try_each(identify, sorted(candidates), is_quiet=True)
