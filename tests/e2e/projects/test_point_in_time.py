@@ -176,7 +176,8 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
 
     # A deleted repository is also recovered from the other host, and backups then resume.
     ann.stead("backup")
-    lab.run_checked(second, "rm -r /var/backups/stead")
+    # The archiver writes every few seconds, so `rm -r` alone could find new files.
+    lab.run_checked(second, "cd /var/backups && mv stead deleted && rm -r deleted")
     ann.stead("restore", "--at=latest", "--yes")
     assert read_rows(lab, second) == rows
     ann.stead("backup")
