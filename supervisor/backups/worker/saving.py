@@ -34,7 +34,8 @@ from supervisor.backups.worker.task_data_set import (
 )
 from supervisor.base import clock
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
-from supervisor.model.backups.backup_state import HOST_PLACE
+from supervisor.model.backups.backup_state import HOST_PLACE, BackupState
+from supervisor.model.backups.generations import format_generation
 from supervisor.model.backups.log_state import LEASE_FILE
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
@@ -80,7 +81,7 @@ def _save(task: BackUp, data: DataSet) -> None:
             was_used = bool(state.saved and state.sequence) and place != HOST_PLACE
             # The default location is no share, and restored data has no earlier backups to miss.
             is_default = place.startswith(f"{DEFAULT_LOCATION}/")
-            was_used = was_used and not (is_default and task.generation > state.generation)
+            was_used = was_used and not (is_default and _is_restored_since(task, state))
             prepare_repository(data.open_repository(), was_used=was_used)
             package = databases.find_package(task.service, task.group.release)
             packages = {task.kind or APPLICATION: package}
@@ -109,6 +110,12 @@ def _save(task: BackUp, data: DataSet) -> None:
             run_steps(
                 subject, test=task.test, is_scheduled=task.is_scheduled, may_expire=task.may_expire
             )
+
+
+def _is_restored_since(task: BackUp, state: BackupState) -> bool:
+    """Return whether a restore follows the last backup. That of a project may spare a service."""
+    is_project_restored = task.project_generation > format_generation(state.saved)
+    return task.generation > state.generation or is_project_restored
 
 
 def prepare_repository(repository: Repository, *, was_used: bool) -> None:

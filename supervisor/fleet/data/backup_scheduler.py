@@ -147,6 +147,13 @@ def find_responsible(host: Host, service: Service) -> str:
     return backup_rules.choose_responsible(serving, leader_id)
 
 
+def find_project_generation(view: RingView) -> int:
+    """Return the latest generation among a project's services, or 0 for the fleet file."""
+    names = () if view.declaration.owner == FLEET_FILE else view.declaration.services
+    generations = (view.view_other(name).known or FIRST_GENERATION for name in names)
+    return max((generation.number for generation in generations), default=0)
+
+
 class ServiceBackups:
     def __init__(self, host: Host, name: str, wake: Callable[[], None]) -> None:
         self._host, self._name, self._wake = host, name, wake
@@ -489,6 +496,7 @@ class ServiceBackups:
             group=self._collect_group(view, service),
             has_data=view.known is not None,
             is_scheduled=False,
+            project_generation=find_project_generation(view),
         )
 
     async def _back_up(

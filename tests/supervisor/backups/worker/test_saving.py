@@ -127,3 +127,19 @@ def test_a_trial_changes_neither_the_key_nor_the_state(tmp_path, monkeypatch):
 
     assert (tmp_path / "other/notes/config").exists()
     assert {path: path.read_bytes() for path in root.path.rglob("*") if path.is_file()} == before
+
+
+def test_a_restore_of_the_project_lets_all_its_services_start_a_repository(
+    data, tmp_path, monkeypatch
+):
+    location = tmp_path / "backups"
+    monkeypatch.setattr(saving, "DEFAULT_LOCATION", str(location))
+    data.write_state(
+        BackupState(place=f"{location}/shop.project", saved=100.0, sequence=1, generation=1)
+    )
+    with pytest.raises(NotFoundError):
+        back_up_after_another_host(location / "shop.project", project_generation=1)
+
+    back_up_after_another_host(location / "shop.project", project_generation=20270101000000)
+
+    assert (location / "shop.project/notes/config").exists()
