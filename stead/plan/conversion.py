@@ -235,7 +235,7 @@ class Conversion:
 
     def _name_shared_passwords(self, services: Collection[str]) -> dict[str, str]:
         """Return the secret of each GROUP:KEY, so that the loss of a host can rotate it."""
-        names = {}
+        names: dict[str, str] = {}
         for client_key, server_key in self.list_shared_passwords():
             if server_key.group.partition(".")[0] in services:
                 name = name_login_secret(self._application, client_key.key.partition(".")[0])
