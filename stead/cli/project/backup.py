@@ -68,11 +68,7 @@ def backup(
     test: bool,
     as_json: bool,
 ) -> None:
-    """Back up files, databases, configuration and secrets now, as the hourly job does.
-
-    This is equivalent to running `stead svc run-once SERVICE-backup` on the host that stores the
-    data.
-    """
+    """Back up files, databases, configuration and secrets now, as the schedule does."""
     check_backup_options(environment, copy, lists=lists)
     run_on_fleet_engine(environment, copy_to, copy, lists=lists, test=test, as_json=as_json)
 

@@ -111,8 +111,7 @@ def run(command: tuple[str, ...], host: str | None, environment: str, *, plain: 
 def down(wait_s: float, environment: str, *, yes: bool, as_json: bool) -> None:
     """Stop the application, its databases and its backups on all hosts.
 
-    They stay stopped after a reboot. Data and secrets are kept for the next `stead up`. This is
-    equivalent to running `stead svc unload` on the hosts.
+    They stay stopped after a reboot. Data and secrets are kept for the next `stead up`.
     """
     checkout = project_directory.find_project(environment, local_command="stead svc stop NAME")
     show_stopped(checkout.project, *stop_project(checkout, wait_s, yes=yes), as_json=as_json)

@@ -53,7 +53,7 @@ def set_values(
     installs Stead on the hosts in stead.toml.
 
     A KEY without a value is a secret. The command prompts for the value or reads it from standard
-    input, and stores it encrypted. This is equivalent to running `stead config apply` on a host.
+    input, and stores it encrypted.
 
     \b
     Examples:

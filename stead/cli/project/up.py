@@ -87,7 +87,7 @@ lazy from stead.cli.project.deploying import build_options, deploy
 @click.option(
     "--force",
     is_flag=True,
-    help="Allow deploying an older commit, or continue after a failed restore.",
+    help="Allow deploying an older commit, or a directory outside Git.",
 )
 @click.option(
     "--leave-data",
@@ -117,9 +117,6 @@ def up(
     The command sets up the hosts over SSH, builds the application, rolls it out and serves it over
     HTTPS. Each host needs systemd and an account with sudo access. The first five options are saved
     in stead.toml. If the command is interrupted, run it again to continue.
-
-    This is equivalent to running `stead pkg build`, followed by `stead pkg install`, `svc load` and
-    `rollout start` on the hosts.
 
     \b
     Examples:

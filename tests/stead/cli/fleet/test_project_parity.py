@@ -203,7 +203,7 @@ def test_a_command_and_its_options_reach_a_fleet(command, tmp_path, monkeypatch)
         if words == FILE:
             continue
         line = route(words, tmp_path, monkeypatch)
-        assert not VERBS[line.path]["target"].startswith("stead.project."), words
+        assert not VERBS[line.path]["target"].startswith("stead.cli.project."), words
         accepted = {*list_options(line.path), *(["--env"] if "scope" in VERBS[line.path] else [])}
         assert {word for word in words.split() if word.startswith("--")} <= accepted, words
 
