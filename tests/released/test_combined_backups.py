@@ -53,7 +53,8 @@ def test_the_variables_return_without_the_derived_keys(release, location):
         plain, secrets = read_saved_variables(contents.group, "greeter.default", {})
         assert contents.has_data
         assert plain.keys() == {"env"}
-        assert plain["env"]["MOOD"] == tomllib.loads(contents.group.config)["env"]["MOOD"]
+        stored = tomllib.loads(contents.group.config)["env"]
+        assert plain["env"] == {key: text for key, text in stored.items() if isinstance(text, str)}
         assert secrets == {"env.API_TOKEN": "hunter2"}
 
 
