@@ -11,6 +11,7 @@ from itertools import count
 
 import pytest
 
+from stead.cli.project.engine import ENGINE_VARIABLE
 from supervisor.base import clock
 from tests.support.lab.databases import (
     REDIS,
@@ -35,6 +36,7 @@ HASH_BACKUPS = "cd /var/backups/stead; find greeter greeter.log -type f | sort |
 @pytest.fixture
 def old(ann, lab):
     """Return Ann's laptop before its upgrade."""
+    ann.env[ENGINE_VARIABLE] = "fleet"
     return OldLaptop(lab, build_released(PREVIOUS), ann.home)
 
 

@@ -1,0 +1,1 @@
+"""Commands that run on a host and know the files of projects."""

@@ -1,0 +1,1 @@
+"""The wire format, requests and replies that a project command and its agents exchange."""

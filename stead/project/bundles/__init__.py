@@ -1,0 +1,1 @@
+"""Obtain the host bundle, and the programs that only some projects need."""

@@ -1,0 +1,1 @@
+"""The checks that the commands make of a project."""

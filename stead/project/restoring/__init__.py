@@ -1,0 +1,1 @@
+"""The choices of `stead restore`: its moment, its sources and its releases."""
