@@ -66,7 +66,7 @@ SUITES = {
     ),
     "plans": Suite(("plans", "supervisor/api/backing_services"), workers=3, dist="load"),
     "project": Suite(
-        ("e2e/projects", "stead/project", "supervisor/backups"),
+        ("e2e/projects", "stead/agent", "stead/hosts", "supervisor/backups"),
         workers=4,  # Five of the largest tests can exhaust 24 GiB of memory.
         dist="load",
         temporary_gib=16,

@@ -15,6 +15,7 @@ from stead.files.fleet_file import FleetFile
 from stead.plan.placement import Layout, place_services
 from stead.plan.ring_state import RingState
 from supervisor.fleet.core.needs import PackageNeeds
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import GroupDraft, ReadNeeds
 
 
@@ -25,7 +26,8 @@ def fetch_needs(
     earlier = state.fleet.declaration.needs
     # A file that implies nothing can do without them.
     may_split_data = any(len(hosts) > 1 for hosts in place_services(layout, state).values())
-    is_needed = earlier or may_split_data or _may_imply_settings(fleet, layout)
+    is_project = fleet.owner != FLEET_FILE  # Its application may need a generated secret.
+    is_needed = earlier or is_project or may_split_data or _may_imply_settings(fleet, layout)
     if not is_needed:
         return {}
     needs = {name: earlier[name] for name in fleet.services if name in earlier}

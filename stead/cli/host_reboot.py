@@ -17,9 +17,6 @@ from msgspec.structs import replace
 
 from stead.cli.fleet.connecting import connect_to_fleet
 from stead.cli.project.connecting import OpenProject, open_project
-from stead.cli.project.engine import uses_fleet_engine
-from stead.cli.project.operate import connect_hosts
-from stead.cli.project.reboot import describe_for_reboot
 from stead.cli.project.running import find_data_entry
 from stead.environments import PRODUCTION
 from stead.files import project_directory
@@ -98,12 +95,8 @@ def connect(text: str) -> Iterator[RebootedHosts]:
     has_fleet = Path(selector.file).is_file() and not is_for_project
     fleet = select_fleet(text) if selector.names_file or has_fleet else None
     if fleet is None or (has_project() and not selector.names_file and not can_log_in(fleet)):
-        if uses_fleet_engine():
-            with open_project(project_directory.find_project(selector.environment)) as opened:
-                yield describe_project_hosts(opened)
-            return
-        with connect_hosts(selector.environment, is_quiet=True) as hosts:
-            yield describe_for_reboot(hosts)
+        with open_project(project_directory.find_project(selector.environment)) as opened:
+            yield describe_project_hosts(opened)
         return
     if not can_log_in(fleet):
         cause = "lists no hosts as USER@HOST, which this command needs"

@@ -9,7 +9,7 @@ change is rolled out with health checks and can be rolled back.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from hart.config import dotenv
@@ -19,7 +19,6 @@ from hart.config.secret_names import is_secret
 from stead.environments import format_project_command
 from stead.hosts.plan_files import flatten
 from steadlib.errors import FormatError, LimitError, UsageError
-from supervisor.model.secrets.versions import KEPT_VALUES, VERSIONED_NAME
 
 # The limit for a single `stead set`. Each secret has up to five stored values, and all of them must
 # fit within RING_DOCUMENTS.
@@ -46,13 +45,6 @@ REMEDIES: Final = {
     ),
     LineProblem.TOO_LARGE: "use fewer references",
 }
-# Values with fewer characters are not redacted, because they could occur in any text.
-REDACT_MIN_LENGTH: Final = 4
-# Imported files make secrets of these values too, which are common words in logs.
-TRIVIAL_VALUE: Final = re.compile(
-    r"(?i)true|false|none|null|production|staging|debug|info|warning|error|localhost|https?"
-    r"|postgres(?:ql)?|mysql|mariadb|redis|5432|3306|6379|127\.0\.0\.1|0\.0\.0\.0"
-)
 
 
 def to_config_key(name: str) -> str:
@@ -158,35 +150,6 @@ def list_for_display(table: Mapping[str, object]) -> list[tuple[str, Any]]:
     return rows
 
 
-def list_sensitive_values(secrets: Mapping[str, str]) -> list[str]:
-    """Return the values of stored secrets, except trivial ones with harmless names."""
-    return [
-        value
-        for name, value in secrets.items()
-        if is_secret(VERSIONED_NAME.sub(r"\g<key>", name)) or not TRIVIAL_VALUE.fullmatch(value)
-    ]
-
-
-def redact(text: str, secrets: Collection[str]) -> str:
-    """Replace every line of each secret, and any password in a URL, with asterisks."""
-    secret_lines = {line.strip() for value in secrets for line in value.splitlines()}
-    # Start with the longest, because one secret may contain another.
-    for secret_line in sorted(secret_lines, key=len, reverse=True):
-        if len(secret_line) >= REDACT_MIN_LENGTH:
-            text = text.replace(secret_line, "***")
-    return str(redact_url_passwords(text))
-
-
-def list_changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
-    """Return the names of the settings that were added, changed or removed."""
-    old_values, new_values = dict(flatten(before)), dict(flatten(after))
-    return sorted(
-        key.removeprefix("env.")
-        for key in old_values.keys() | new_values.keys()
-        if old_values.get(key) != new_values.get(key)
-    )
-
-
 def map_keys_to_secret_names(table: Mapping[str, object]) -> dict[str, str]:
     """Map each configuration key that refers to a secret in the ring to that secret's name."""
     references = {
@@ -197,17 +160,3 @@ def map_keys_to_secret_names(table: Mapping[str, object]) -> dict[str, str]:
         for key, reference in references.items()
         if reference.startswith("ring:")
     }
-
-
-def list_referenced_secrets(table: Mapping[str, object]) -> set[str]:
-    """Return the names of the secrets that a configuration refers to."""
-    return set(map_keys_to_secret_names(table).values())
-
-
-def find_unused_secrets(stored: Collection[str], table: Mapping[str, object]) -> list[str]:
-    """Return the names of old secret values that no rollback is expected to need."""
-    old_names: dict[str, list[str]] = {}
-    for name in sorted(set(stored) - list_referenced_secrets(table)):
-        if match := VERSIONED_NAME.fullmatch(name):
-            old_names.setdefault(match["key"], []).append(name)
-    return [name for names in old_names.values() for name in names[:-KEPT_VALUES]]

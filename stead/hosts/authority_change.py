@@ -9,7 +9,6 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from enum import Enum, auto
 from typing import Final
 
 from msgspec import Struct
@@ -19,14 +18,6 @@ from supervisor.certificates.messages import CertificateRow
 
 # CAs whose certificates browsers reject.
 UNTRUSTED_AUTHORITIES: Final = ("internal", "letsencrypt-staging")
-
-
-class AuthorityAction(Enum):
-    KEEP = auto()
-    WARN = auto()  # The hosts keep their current CA, which differs from the project's setting.
-    SET = auto()  # The CA can be set directly, because no existing certificate is affected.
-    REPLACE = auto()  # The new CA must issue all certificates before anything changes.
-    RENEW = auto()  # The hosts already use the new CA, but may still serve older certificates.
 
 
 class AffectedNames(Struct, frozen=True, kw_only=True):
@@ -70,33 +61,4 @@ def find_affected_names(
             for name in issued
             if rows_by_name[name].in_use and name not in (*domains, *former_domains)
         ),
-    )
-
-
-def choose_action(
-    affected: AffectedNames,
-    *,
-    desired_setting: str,
-    recorded: str,
-    has_account: bool,
-    is_configured: bool,
-) -> AuthorityAction:
-    """Choose what to do about the CA of a project that has domains.
-
-    `desired_setting` is the project's current setting, and `recorded` is the setting it last
-    applied ("" if none). `has_account` is true if the hosts have any CA set up, and `is_configured`
-    is true if they already use the CA in the current setting.
-    """
-    if not has_account:
-        return AuthorityAction.SET
-    if is_configured:
-        return AuthorityAction.KEEP if desired_setting == recorded else AuthorityAction.RENEW
-    # The hosts use another CA. Leave it in place if this project's setting is unchanged, or if the
-    # project is new to hosts on which other services already have certificates.
-    if desired_setting == recorded or (not recorded and affected.of_other_services):
-        return AuthorityAction.WARN
-    return (
-        AuthorityAction.REPLACE
-        if affected.existing or affected.of_other_services
-        else AuthorityAction.SET
     )

@@ -1,7 +1,7 @@
 """The operations that a fleet's commands request from the agent that they start on an SSH host.
 
 stead/agent/depot.py implements those that start and fill the depot that Stead runs for the fleet.
-stead/project/agent/fleet_hosts.py implements StopHost, which keeps all data, and PurgeHost,
+stead/agent/teardown.py implements StopHost, which keeps all data, and PurgeHost,
 which deletes Stead and its data and returns the paths that remain.
 """
 

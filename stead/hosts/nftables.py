@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from stead.hosts.preflight import FIND_NFT_SCRIPT
 from stead.hosts.ssh import Ssh
 from steadlib.errors import ConflictError, ErrorCode, SteadError
 
@@ -81,10 +80,6 @@ def prepare(ssh: Ssh, *, is_missing: bool) -> Fault | None:
             "use a host whose kernel provides nf_tables",
         )
     return None
-
-
-def is_installed(ssh: Ssh) -> bool:
-    return not _try_script(ssh, FIND_NFT_SCRIPT)
 
 
 def find_fault(ssh: Ssh) -> str:

@@ -1,7 +1,7 @@
-"""The requests to a host's agent that projects and fleets share.
+"""The requests to a host's agent.
 
-The handlers in `stead/agent/` and `stead/project/agent/` implement and document them. These
-fields have the same meaning in all requests:
+The handlers in `stead/agent/` implement and document them. These fields have the same meaning in
+all requests:
 
 - `ident` is a package identifier, and `origin` is the namespace of a package.
 - `home` is the user's build directory, and `source` is the directory of the source code.
@@ -13,7 +13,7 @@ The field names and tags are part of the wire protocol, so some of them use olde
 
 from collections.abc import Mapping, Sequence
 
-from stead.hosts.protocol import LOCK_PATH, Call, Operation, Response
+from stead.hosts.protocol import LOCK_PATH, Operation
 from stead.hosts.replies import Artifact, BuilderFacts, HeldPackages, IncludedPackage, PackageUpdate
 
 
@@ -24,12 +24,6 @@ class Lock(Operation[None], tag="lock"):
 
 class Unlock(Operation[None], tag="unlock"):
     """Release the host's own mutex, if this agent holds it."""
-
-
-class ReadSnapshot(Operation[list[Response | None]], tag="snapshot"):
-    """Run operations that change nothing, and return their replies, or None for each failure."""
-
-    queries: list[Call]
 
 
 class MarkRestart(Operation[None], tag="mark_restart"):
@@ -296,8 +290,3 @@ class ChooseAuthority(Operation[None], tag="choose_authority"):
     readers: Sequence[str]
     renew: Sequence[str]  # The domain names that need a certificate from the new authority.
     version: int = 0  # If set, the authority is only staged, and a fleet's hosts switch to it.
-
-
-class RunJob(Operation[None], tag="run_job"):
-    name: str
-    args: list[str]

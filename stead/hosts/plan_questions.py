@@ -42,13 +42,11 @@ def require_answers(
     command: str,
     set_command: str,
     provided_keys: Collection[str] = (),
-    read_host_keys: Callable[[], Collection[str]] = tuple,
 ) -> None:
     """Raise ConflictError if an omission remains. `accepted` holds IDs, or "all".
 
     `command` repeats the deployment, and `set_command` sets a variable. `provided_keys` are the
-    configuration keys that a fleet file sets. `read_host_keys` returns those that the hosts
-    already have, and is called only if they could answer a question.
+    configuration keys that a fleet file sets, or that the hosts already have.
     """
     path = project_dir / "habitat" / QUESTIONS_FILE
     stored, names = read_questions(path), _list_plan_names(path.parent)
@@ -60,8 +58,6 @@ def require_answers(
     stored = _accept(stored, stored if "all" in accepted else accepted, environment, adapt_advice)
     _save(path, stored)
     questions = _select_open(stored, environment, provided_keys)
-    if any(question.needs for question in questions.values()):
-        questions = _select_open(questions, environment, {*provided_keys, *read_host_keys()})
     if not questions:
         return
     say("the plan omits parts of the application:")

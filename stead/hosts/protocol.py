@@ -1,4 +1,4 @@
-"""The wire protocol between a project command (the client) and its agent on a host.
+"""The wire protocol between a command (the client) and its agent on a host.
 
 The client starts the agent over SSH and talks to it through stdin and stdout. The protocol is a
 stream of frames, each of which is a msgpack map:
@@ -46,7 +46,6 @@ CHUNK_SIZE: Final = 256 << 10
 MESSAGE_MAX: Final = 32 << 20
 LOCK_PATH: Final = f"{PROJECTS_DIR}/.lock"
 FLEET_LOCK_PATH: Final = "/run/stead-fleet.lock"  # It is outside /hab, which a purge deletes.
-JOURNAL_FILE: Final = "cutover.json"  # A project has this file during a restore's cutover.
 
 
 class Hello(Struct):

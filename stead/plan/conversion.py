@@ -56,7 +56,6 @@ from supervisor.model.site_access import NETWORKS_KEY, PASSWORD_KEY, get_rules
 from supervisor.model.spec.spec import Bind, DesiredState, ServiceSpec
 
 URL_KEY: Final = ".".join(URL_PATH)
-ISOLATE_OPTION: Final = "--isolate=true"  # In the record's options.
 SERVER_PATHS: Final = (
     ("clients",),
     *((server.listen_key,) for server in BACKING_SERVICES.values()),
@@ -104,7 +103,9 @@ class Conversion:
                 advice = f"list it in {self._fleet.source}, run {up}, and remove it afterwards"
                 raise ConflictError(entry, cause, next=advice)
         if any(report.has_open_rollout for report in self._reports.values()):
-            advice = f"wait for it, or finish it with Stead 0.5.0; then run {up}"
+            advice = (
+                f"wait for it, or run stead rollout resume or rollback on a host; then run {up}"
+            )
             raise ConflictError(self._application, "has an unfinished rollout", next=advice)
         generations = [
             known_generation,
@@ -151,8 +152,8 @@ class Conversion:
                         f"service {name}",
                         f"has another release or other settings on {self._entries[member_id]} than "
                         "on another host",
-                        next="run stead up with Stead 0.5.0; if the settings still differ, compare "
-                        "them with stead --on HOST export, and make them equal",
+                        next="compare them with stead svc status on both hosts, and make them "
+                        "equal with stead svc load --force",
                     )
         if self._application not in specs:
             specs[self._application] = self._build_stopped_spec()
@@ -176,7 +177,7 @@ class Conversion:
         return ServiceSpec(
             ident=Ident.parse(release or f"{self._fleet.origin}/{self._application}"),
             instance=self._application,
-            isolate=ISOLATE_OPTION in self.record.options,
+            isolate=self.record.is_isolated,
             binds=tuple(Bind.parse(f"{kind}:{self._application}-{kind}.default") for kind in kinds),
             desired=DesiredState.DOWN,
         )

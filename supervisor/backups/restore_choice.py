@@ -15,8 +15,7 @@ the log to replay onto it. A backup that `needs_log` has no dump of PostgreSQL.
 
 from __future__ import annotations
 
-import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 from msgspec import Struct, field
@@ -32,8 +31,6 @@ from supervisor.model.backups.moments import LATEST, describe_moment
 # A host receives each commit at once, but notes the time of the log's end only when it polls the
 # server, so its log can reach this much further. A remote location has only what was uploaded.
 UNRECORDED_LOG_S: Final = 20.0
-# An intact source replaces a damaged one unasked if it is at most this much older.
-FALLBACK_LOSS_MAX_S: Final = 60.0
 
 
 class Source(Struct, frozen=True, kw_only=True):
@@ -144,38 +141,6 @@ def list_binding(sources: Sequence[Source], goal: Goal) -> list[Source]:
     For `--at latest`, that source is one among all, so the result is empty.
     """
     return [source for source in sources if source.is_named and goal.at != LATEST]
-
-
-def may_be_outdated(
-    sources: Sequence[Source], goal: Goal, chosen: Choice, failed_names: Collection[str]
-) -> bool:
-    """Return whether an unreadable source probably has newer data than the choice."""
-    is_exact = goal.at != LATEST and (goal.at or goal.backup_id or list_binding(sources, goal))
-    if is_exact or not any(item.is_maintained and item.name in failed_names for item in sources):
-        return False
-    used = chosen.log.source if chosen.log else chosen.source
-    # The copy host is a second host that keeps the backups. If there is also a remote location,
-    # it keeps only the log up to date, so its files may be old.
-    has_old_files = not chosen.source.is_remote and any(item.is_remote for item in sources)
-    is_leftover = not used.is_maintained or (has_old_files and not chosen.source.is_named)
-    return is_leftover or used.name in failed_names
-
-
-def exclude(sources: Sequence[Source], chosen: Choice, *, is_log: bool) -> list[Source]:
-    """Return the sources without the chosen base backup, or the chosen repository of backups."""
-    if is_log and chosen.log is not None:
-        damaged, base = chosen.log.source, chosen.log.recovery.base
-        remainder = replace(damaged, log=[item for item in damaged.log if item != base])
-    else:
-        damaged, remainder = chosen.source, replace(chosen.source, snapshots=())
-    return [remainder if source is damaged else source for source in sources]
-
-
-def measure_loss(best: Choice, other: Choice) -> float:
-    """Return by how many seconds an alternative is older. Another generation is no alternative."""
-    if other.generation != best.generation:
-        return math.inf
-    return max(best.backup.at - other.backup.at, best.database_moment - other.database_moment)
 
 
 def find_newest_generation(sources: Sequence[Source]) -> int:

@@ -6,7 +6,7 @@ therefore does not depend on the host's clock, which may have been wrong when th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -87,19 +87,6 @@ class ListedBackup(Struct, kw_only=True):
     stored_id: str | UnsetType = UNSET
     is_scheduled: bool | UnsetType = UNSET
     is_interim: bool | UnsetType = UNSET
-
-
-def describe_backup(snapshot: Snapshot, tests: Mapping[str, bool]) -> ListedBackup:
-    return ListedBackup(
-        id=snapshot.id,
-        at=snapshot.at,
-        host=snapshot.host or None,
-        generation=snapshot.generation,
-        complete=snapshot.is_complete,
-        test_passed=tests.get(snapshot.id),
-        needs_log=snapshot.needs_log,
-        stored_id=snapshot.stored_id or UNSET,
-    )
 
 
 def sort_snapshots(snapshots: Iterable[Snapshot], now_s: float) -> list[Snapshot]:

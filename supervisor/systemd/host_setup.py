@@ -1,7 +1,7 @@
 """Prepare a Linux host to run the supervisor with systemd.
 
 `stead up`, `stead aws bootstrap` and `stead sup install` all call `set_up_host`. The counterpart is
-stead/project/agent/uninstall.py.
+stead/agent/uninstall.py.
 """
 
 from __future__ import annotations

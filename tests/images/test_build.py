@@ -16,7 +16,7 @@ import socket
 import subprocess
 import tarfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -32,9 +32,8 @@ from hart.evidence.bundle import beside
 from hart.image.settings import ROOT_ARCHIVE, read_image_settings
 from hart.installed.tree import InstalledTree
 from stead.hosts.build import Builder
-from stead.hosts.build_source import PlanChoice
+from stead.hosts.build_source import BuildSource, PlanChoice
 from stead.hosts.connection import Agent
-from stead.project.steps.build import open_builder
 from steadlib.errors import (
     BuildError,
     FormatError,
@@ -300,16 +299,17 @@ def open_remote_builder(workshop, tools, monkeypatch, tmp_path_factory):
 
     @contextmanager
     def open_on(application: Path, side: str, image: str = "") -> Iterator[Builder]:
-        monkeypatch.setattr("stead.project.steps.build.Agent", open_remote_agent)
-        project = SimpleNamespace(
-            name="acme", service=side, depot_url="", builder=side == "builder", format_command=str
+        source = BuildSource(
+            origin="acme",
+            name=side,
+            directory=application,
+            user_name="ann",
+            depot_url="",
+            has_chosen_builder=side == "builder",
         )
-        with ExitStack() as stack:
-            hosts = SimpleNamespace(
-                project=project, project_dir=application, user_name="ann", callback=stack.callback
-            )
-            set_environ(has_tools=side in ("host", "builder"))
-            builder = open_builder(hosts, object(), choice=PlanChoice(image))
+        set_environ(has_tools=side in ("host", "builder"))
+        with closing(open_remote_agent(object(), as_root=False)) as agent:
+            builder = Builder(agent, source, PlanChoice(image))
             set_environ(has_tools=side in ("laptop", "mac"))
             yield builder
 

@@ -16,13 +16,10 @@ from hart.installed.tree import InstalledTree
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.server_login import TABLE, ServerLogin
 from hart.toml import dumps
-from stead.project.agent.database_access import usage
-from stead.project.agent_protocol.database_operations import GetDatabaseUsage
 from supervisor.backups import databases
 from supervisor.backups.database_backups import major_versions, postgresql, redis
 from supervisor.backups.disk_guard import DiskGuard
 from supervisor.backups.programs import ProgramRunner
-from supervisor.model.database_usage import DatabaseUsage
 from tests.support.builder.workshop import Workshop
 from tests.support.fleet.demo_stages import stead
 from tests.support.paths import PROJECT
@@ -211,7 +208,7 @@ LOGIN_COMMANDS = {
 
 
 @pytest.mark.parametrize("kind", LOGIN_COMMANDS)
-def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeypatch, kind):
+def test_server_accepts_the_declared_login(tmp_path, monkeypatch, kind):
     workshop = Workshop(tmp_path)
     root = workshop.root
     for module in (databases, redis):
@@ -222,7 +219,6 @@ def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeyp
     runner = create_runner(root, kind, package)
     if get_unprivileged_prefix():  # MariaDB compares the user with the owner of the client.
         runner = replace(runner, account=replace(runner.account, user="nobody"))
-    monkeypatch.setattr(usage, "create_runner", lambda *_: runner)
     administrator = "root" if kind == "mariadb" else "postgres"
     logins = [("a", "b", ""), ("My-shop", "shop_prod", "own"), (administrator, "postgres", None)]
 
@@ -232,9 +228,6 @@ def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeyp
 
     with run_supervisor(root, "--http-disable", within=get_unprivileged_prefix()) as host:
         run_svc(root, "load", str(package.ident), "--wait=120")
-        assert usage.read_usage(GetDatabaseUsage("", kind)) == DatabaseUsage(
-            has_data=False, has_clients=False
-        )
         for version, (user, database, literal) in enumerate(logins, 1):
             login = ServerLogin(
                 user="" if kind == "redis" else user, database=database, literal=literal
@@ -251,7 +244,6 @@ def test_server_accepts_the_declared_login_and_reports_its_use(tmp_path, monkeyp
             )
             if version == 2:
                 until("the server has a password", partial(can_write, login, password))
-                assert usage.read_usage(GetDatabaseUsage("", kind)).has_data
 
 
 CLIENTS = {

@@ -32,10 +32,7 @@ def test_plan_keeps_botocore_models_for_every_aws_service_in_use() -> None:
         for part in ("hart", "depot", "supervisor", "stead", "steadlib")
         for path in (PROJECT / part).rglob("*.py")
     )
-    # stead/project is skipped because its calls go to Stead's agents, not to AWS.
-    code = "".join(
-        path.read_text() for path in files if not path.is_relative_to(PROJECT / "stead/project")
-    )
+    code = "".join(path.read_text() for path in files)
     called = set(re.findall(r"""\b(?:call|pages|iter_pages|client)\(\s*"([a-z0-9-]+)",""", code))
     assert {"ec2", "ssm", "s3"} <= called
     # Extract the service names that the plan's `find` command exempts from removal.

@@ -1,82 +1,52 @@
 """Test that only the hosts of an isolated project can read its TLS keys.
 
-The steps of `stead up` run against a simulated ring (cluster) in which every host runs the reverse
-proxy. A restriction limits a domain's key to certain hosts. Unless a test says otherwise, the
+The projects are applied to a simulated ring (cluster).
+A restriction limits a domain's key to certain hosts. Unless a test says otherwise, the
 project `shop` is isolated and runs on h1 and h2, and `blog` is not isolated and runs on h2 and h3.
 """
 
 import json
-import tomllib
-from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from stead.files.project_file import Project
-from stead.hosts.operations import Forward, ListVersions
-from stead.project.agent_protocol.operations import ReadConfig
-from stead.project.hosts import Host, Hosts
-from stead.project.snapshot import Snapshots
-from stead.project.steps import authority, operators, removal, settings, tls_keys
 from steadlib.errors import ConflictError, DeniedError
 from supervisor.certificates import replacement
 from supervisor.certificates.certificate_watch import check_certificates
 from supervisor.certificates.keeper import CertificateKeeper
 from supervisor.certificates.pem import new_key
-from supervisor.fleet.core.project_record import Member, Record
-from supervisor.model.messages.host_file import GetGroupVersions
-from supervisor.model.reverse_proxy import PROXY_GROUP
+from supervisor.model.reverse_proxy import PROXY_GROUP, PROXY_PACKAGE
+from supervisor.model.secrets import sealed
 from tests.support.certificates.self_signed import certificate_for
 from tests.support.ring.operator_keys import OperatorAccounts
 from tests.support.sim.fleet.aws import SECRET_RULES
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.fleet import simulated_fleet
-from tests.support.sim.fleet.service import PACKAGE
+from tests.support.sim.fleet.isolation import assuming_isolation
+from tests.support.sim.fleet.owner_files import apply, build_file
+from tests.support.sim.fleet.sites import serving_sites
 from tests.support.sim.fleet.tls_ring import CA, Ring
 
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 SHOP, BLOG = "www.shop.test", "www.blog.test"
 
 
-class ProjectHost(Host):
-    """A project's connection to a simulated host."""
-
-    snapshots = Snapshots()
-
-    def __init__(self, host):
-        self.host, self.label, self.services = host, host.name, {}
-        self.member_id = host.internals.sys.member_id
-        self.id = host.name
-
-    def call(self, operation, **_):
-        if isinstance(operation, ListVersions):
-            self.host.wait(0.5)
-            return self.send(GetGroupVersions())
-        if isinstance(operation, ReadConfig):
-            return tomllib.loads(self.host.stead("config", "show", operation.group).stdout)
-        assert isinstance(operation, Forward)
-        return self.host.send_command(operation.command, **operation.fields)
+def deploy(name, hosts, *, domains=None, isolate=None, authority=CA, code=0):
+    """Apply a project to the given hosts."""
+    domains, isolate = (
+        domains or (f"www.{name}.test",),
+        name == "shop" if isolate is None else isolate,
+    )
+    text = build_file(
+        name, hosts=" ".join(host.name for host in hosts), domain='", "'.join(domains)
+    )
+    text = text.replace('"none"', f'"{authority}"')
+    text = text.replace("isolate = true", f"isolate = {str(isolate).lower()}")
+    return apply(SimpleNamespace(hosts=hosts), name, text, code=code)
 
 
-def connect(name, configured, *, leaving=(), yes=True, **options):
-    """Return a project's connections to its configured hosts and to those that are leaving."""
-    options = {"domains": (f"www.{name}.test",), "isolate": name == "shop", **options}
-    hosts = Hosts(Project(name=name, **options), Path(), assume_yes=yes)
-    hosts.configured += map(ProjectHost, configured)
-    hosts.leaving += map(ProjectHost, leaving)
-    return hosts
-
-
-def deploy(name, configured, **options):
-    """Run the certificate and service steps of `stead up` for a project on the given hosts."""
-    hosts = connect(name, configured, **options)
-    authority.share_certificates(hosts)
-    tls_keys.apply_restrictions(hosts)
-    body = f"[web]\ndomains = {json.dumps(hosts.project.domains)}".encode()
-    configured[0].send_command("config apply", group=hosts.project.group, body=body, wait_s=0)
-    for host in configured:
-        if name not in host.internals.services:
-            host.load("t/web", name=name, wait_s=0)
-    return hosts
+def list_secrets(host):
+    return sealed.list_secret_names(host.internals.records, PROXY_GROUP)
 
 
 def upload_wildcard(host, directory):
@@ -92,15 +62,12 @@ def upload_wildcard(host, directory):
 
 @pytest.fixture
 def ring(tmp_path, monkeypatch):
-    with simulated_fleet(tmp_path) as fleet:
+    with simulated_fleet(tmp_path) as fleet, serving_sites(fleet), assuming_isolation():
         ring = Ring(fleet)
         monkeypatch.setattr(CertificateKeeper.__init__, "__defaults__", (ring.begin_order,))
         monkeypatch.setattr(replacement, "begin_order", ring.begin_order)
         fleet.publish("t/web/1")
-        fleet.publish(
-            "t/web-server/1", {"service.toml": "routes = true\n" + PACKAGE["service.toml"]}
-        )
-        fleet.load("t/web-server")
+        fleet.load(PROXY_PACKAGE)
         first, *_ = fleet.add_hosts(3)
         fleet.wait(5)
         run(first, "certificate", "authority", PROXY_GROUP, CA, "--agree-tos", "--for=h1,h2,h3")
@@ -146,20 +113,10 @@ def test_a_key_follows_the_projects_hosts_without_a_new_order(ring):
     deploy("shop", [a, b, d])
     ring.assert_key_holders(SHOP, a, b, d)
 
-    # A leaving host keeps the key until its access is revoked.
-    hosts = deploy("shop", [a, d], leaving=[b])
-    ring.assert_key_holders(SHOP, a, b, d)
-    removal.revoke_secret_access(hosts, b.internals.sys.member_id, [])
+    deploy("shop", [a, d])
     ring.assert_key_holders(SHOP, a, d)
     ring.assert_key_holders(BLOG, a, b, c, d)
     assert not any(reference.name.endswith(SHOP) for reference in b.internals.secrets.values.values)
-
-    # The other project gives up a host that has nothing else on it.
-    c.send_command("unload", name="web-server")
-    removal.revoke_secret_access(connect("blog", [b]), c.internals.sys.member_id, [PROXY_GROUP])
-    ring.fleet.remove_host(c)
-    deploy("shop", [a, d], isolate=False)
-    ring.assert_key_holders(SHOP, a, b, d)
     assert len(ring.list_orders(SHOP)) == 1
 
 
@@ -168,12 +125,10 @@ def test_only_the_project_itself_replaces_the_keys_of_its_lost_hosts(ring):
     deploy("shop", [a])
     deploy("blog", [b, c])
     ring.assert_key_holders(SHOP, a)
-    with pytest.raises(ConflictError):
-        deploy("shop", [b])
     ring.fleet.lose_host(a)
     ring.fleet.wait(60)
     deploy("blog", [b, c])
-    assert f"certificate.{SHOP}" in ProjectHost(b).list_secrets(PROXY_GROUP)
+    assert f"certificate.{SHOP}" in list_secrets(b)
 
     deploy("shop", [b])
     ring.fleet.wait(5)
@@ -262,78 +217,6 @@ def test_a_locked_ring_requires_an_operator_for_a_restriction(ring, tmp_path, mo
     ring.assert_key_holders(SHOP, a, b, c)
 
 
-def test_the_applications_secrets_reach_only_the_projects_hosts(ring):
-    a, b, c = ring.fleet.hosts
-    hosts = deploy("shop", [a])
-    deploy("blog", [b, c])
-    group = hosts.project.group
-
-    def list_readers():
-        ring.fleet.wait(5)
-        secret = ProjectHost(c).list_secrets(group)["password"]
-        return [host for host in (a, b, c) if secret.is_readable_by(host.internals.sys.member_id)]
-
-    settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
-    assert list_readers() == [a]
-    hosts = connect("shop", [a, b])
-    settings.share_secrets(hosts, group)
-    assert list_readers() == [a, b]
-    removal.revoke_secret_access(
-        connect("shop", [b], leaving=[a]), a.internals.sys.member_id, [group]
-    )
-    assert list_readers() == [b]
-
-
-def test_changing_hosts_or_domains_requires_operator_rights_for_the_proxy(
-    ring, tmp_path, monkeypatch
-):
-    a, b, c = ring.fleet.hosts
-    deploy("shop", [a, b])
-    ring.assert_key_holders(SHOP, a, b)
-    people = OperatorAccounts(tmp_path / "people", monkeypatch)
-    groups = "groups=shop.*"
-    run(a, "ring", "lock", people.write_file("ann", "ci", ci=groups, extra="permitted-hosts *"))
-    ring.fleet.wait(10)
-    members = {
-        host.name: Member(login=host.name, member_id=host.internals.sys.member_id)
-        for host in (a, b)
-    }
-
-    def is_denied(configured, **options):
-        hosts = connect("shop", configured, private_network=False, **options)
-        hosts.project_record = Record(hosts=members)
-        try:
-            operators.require_key(hosts, is_deployment=True)
-        except DeniedError:
-            return True
-        return False
-
-    assert not is_denied([a], leaving=[b])
-    # ci has rights only for the shop's groups, and not for the proxy's group.
-    people.log_in("ci")
-    assert not is_denied([a, b])
-    assert not is_denied([a, b], domains=())
-    assert is_denied([a], leaving=[b])
-    assert is_denied([a, b, c])
-    assert is_denied([a, b], domains=(SHOP, "new.shop.test"))
-
-
-def test_application_secrets_are_revoked_even_if_the_tls_key_change_is_denied(ring, monkeypatch):
-    a, b, _ = ring.fleet.hosts
-    hosts = deploy("shop", [a, b])
-    group, member_id = hosts.project.group, b.internals.sys.member_id
-    settings.store_secret(hosts, hosts.configured[0], group, "password", "secret")
-    ring.assert_key_holders(SHOP, a, b)
-
-    def deny(*_):
-        raise DeniedError(PROXY_GROUP, "is locked")
-
-    monkeypatch.setattr(tls_keys, "change_hosts", deny)
-    with pytest.raises(DeniedError):
-        removal.revoke_secret_access(connect("shop", [a], leaving=[b]), member_id, [group])
-    assert not ProjectHost(a).list_secrets(group)["password"].is_readable_by(member_id)
-
-
 def test_an_older_client_sees_no_restricted_secret(ring):
     a, b, c = ring.fleet.hosts
     deploy("shop", [a])
@@ -362,12 +245,11 @@ def test_an_uploaded_certificate_is_kept_until_its_readers_depart(ring, tmp_path
     ring.fleet.wait(60)
     options = {"domains": ("blog.shop.test",), "isolate": True}
     deploy("blog", [b, c], **options)
-    with pytest.raises(ConflictError):
-        deploy("blog", [b, c], certificate_authority="none", **options)
-    assert "certificate._.shop.test" in ProjectHost(b).list_secrets(PROXY_GROUP)
+    deploy("blog", [b, c], authority="none", code=ConflictError.exit_code, **options)
+    assert "certificate._.shop.test" in list_secrets(b)
     run(b, "ring", "depart", member_id)
-    deploy("blog", [b, c], certificate_authority="none", **options)
-    assert "certificate._.shop.test" not in ProjectHost(b).list_secrets(PROXY_GROUP)
+    deploy("blog", [b, c], authority="none", **options)
+    assert "certificate._.shop.test" not in list_secrets(b)
 
 
 def test_other_hosts_report_a_certificate_that_no_allowed_host_renews(ring):
@@ -410,25 +292,3 @@ def test_wildcard_key_stays_shared_if_another_service_serves_all_domains(ring, t
     deploy("shop", [a])
     ring.assert_key_holders("*.shop.test", a, b, c)
     ring.assert_key_holders(SHOP, a)
-
-
-def test_removing_a_host_that_an_operator_added_requires_confirmation(ring):
-    a, b, c = ring.fleet.hosts
-    deploy("shop", [a, b], yes=False)
-    ring.assert_key_holders(SHOP, a, b)
-    run(a, "certificate", "hosts", PROXY_GROUP, SHOP, "--for=h1,h2,h3")
-    with pytest.raises(ConflictError):
-        deploy("shop", [a, b], yes=False)
-    ring.assert_key_holders(SHOP, a, b, c)
-    deploy("shop", [a, b])
-    ring.assert_key_holders(SHOP, a, b)
-
-
-def test_suggested_command_to_share_a_key_includes_its_current_host(ring):
-    a, b, _ = ring.fleet.hosts
-    deploy("shop", [a])
-    ring.assert_key_holders(SHOP, a)
-    with pytest.raises(ConflictError) as refusal:
-        tls_keys.apply_restrictions(connect("shop", [b]))
-    # An error's `next` is the suggested command.
-    assert all(host.internals.sys.member_id in refusal.value.next for host in (a, b))

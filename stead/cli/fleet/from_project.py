@@ -22,7 +22,7 @@ from hart.toml import loads
 from stead.environments import PRODUCTION
 from stead.files.fleet_file import FleetFile
 from stead.files.project_file import Project, parse
-from stead.files.project_translation import WEB_ROLE, get_server_role, name_owner
+from stead.files.project_translation import name_owner
 from stead.files.sites import TRAFFIC_KEY
 from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.missing_lines import refuse_missing_lines
@@ -40,12 +40,6 @@ from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.spec.update_policy import TrafficCheck
 
 Document = dict[str, Any]
-
-
-def choose_role(project: Project, service: str) -> str:
-    """Return a server's role, such as `db` for `shop-postgresql`, and otherwise `web`."""
-    kind = service.removeprefix(f"{project.service}-")
-    return get_server_role(kind) if kind in BACKING_SERVICES else WEB_ROLE
 
 
 def adapt_document(document: Document, project: Project, settings: Mapping[str, Any]) -> Document:

@@ -8,6 +8,7 @@ Repeating an interrupted command resumes either part.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -24,13 +25,13 @@ from stead.apply.target import Target
 from stead.files.plan_source import parse_plan
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
+from stead.hosts.local_state import get_last_hosts_path
 from stead.hosts.operations import ListIncludedPackages
 from stead.missing_lines import refuse_missing_lines
 from stead.plan.build_records import DeployerKey, Records
 from stead.plan.conversion import Conversion, pick_newest_report
 from stead.plan.isolation_defaults import find_isolation_lines
 from stead.plan.ring_state import RingState
-from stead.project.local_state import read_last_deployment
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.console import say
 from steadlib.errors import ConflictError
@@ -78,7 +79,7 @@ def _convert(
     conversion.check(
         is_restore=is_restore,
         may_leave_data=may_leave_data,
-        known_generation=read_last_deployment(checkout.path, project.service).generation,
+        known_generation=_read_known_generation(checkout),
     )
     if not conversion.is_isolated:
         refuse_missing_lines(fleet.source, find_isolation_lines(fleet, state))
@@ -99,6 +100,15 @@ def _convert(
     # A lost host never confirms this revision. The next one removes it, or names it as missing.
     if all(host.member_id in reports for host in declaration.hosts.values()):
         ring.send(AwaitFleet(revision=revision, wait_s=ADOPTION_WAIT_S))
+
+
+def _read_known_generation(checkout: ProjectDirectory) -> int:
+    """Return the data generation to which Stead 0.5.0 has last deployed from this machine."""
+    path = Path(f"{get_last_hosts_path(checkout.path, checkout.project.service)}.generation")
+    try:
+        return int(path.read_text().partition(" ")[0])
+    except FileNotFoundError, ValueError:
+        return 0
 
 
 def _fetch_reports(project: Project, target: Target) -> dict[str, RecordedProject]:

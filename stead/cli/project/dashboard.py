@@ -5,11 +5,9 @@ from __future__ import annotations
 import click
 
 from stead.cli.project import host_access
-from stead.cli.project.engine import uses_fleet_engine
-from stead.cli.project.operate import connect_hosts, host_option
+from stead.cli.project.operate import host_option
 from stead.cli.project.options import env_option
 from stead.files import project_directory
-from stead.hosts.dashboard import forward_dashboard
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
 
@@ -32,12 +30,5 @@ def open_dashboard(environment: str, host: str | None, *, no_browser: bool, as_j
 
     Example:  stead open
     """
-    if uses_fleet_engine():
-        checkout = project_directory.find_project(environment)
-        host_access.open_dashboard(checkout, host, opens_browser=not no_browser, as_json=as_json)
-        return
-    with connect_hosts(environment, host=host) as hosts:
-        page = f"/projects/{hosts.project.service}"
-        forward_dashboard(
-            hosts.data_host, hosts.user_name, page, opens_browser=not no_browser, as_json=as_json
-        )
+    checkout = project_directory.find_project(environment)
+    host_access.open_dashboard(checkout, host, opens_browser=not no_browser, as_json=as_json)

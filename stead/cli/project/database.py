@@ -9,59 +9,18 @@ from typing import BinaryIO
 import click
 
 from stead.cli.project import database_access
-from stead.cli.project.engine import uses_fleet_engine
-from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.hosts import running_jobs
-from stead.hosts.dashboard import clean_up_on_signals
 from stead.hosts.database import access, importing
-from stead.hosts.host import map_concurrently
 from stead.hosts.options import yes_option
-from stead.project import job_scopes
-from stead.project.hosts import Host, Hosts
-from stead.project.steps import operators, settings
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
-from steadlib.errors import NotFoundError, UnavailableError
-
-
-@contextmanager
-def connect_server(environment: str, server: str | None) -> Iterator[tuple[Hosts, str]]:
-    clean_up_on_signals()
-    with connect_hosts(environment) as hosts:
-        yield hosts, choose_server(hosts, server)
 
 
 @contextmanager
 def connect_database(environment: str, server: str | None) -> Iterator[access.Database]:
-    if uses_fleet_engine():
-        with database_access.connect_database(environment, server) as database:
-            yield database
-        return
-    with connect_server(environment, server) as (hosts, kind):
-        yield access.Database(hosts.data_host, hosts.project.service, kind)
-
-
-def choose_server(hosts: Hosts, server: str | None) -> str:
-    """Return the kind of the server to use, or raise an error if it is not available."""
-    project, host = hosts.project, hosts.data_host
-    up = project.format_command("up")
-    if hosts.project_record.data_host != host.id:
-        hosts.require_all_connected("the database may be on that host")
-    candidates = [server] if server else list(access.URL_SCHEMES)
-    kind = next((kind for kind in candidates if f"{project.service}-{kind}" in host.services), "")
-    if not kind:
-        raise NotFoundError(
-            project.service,
-            f"has no {server or 'database'} server that Stead runs",
-            next="see docs/guides/databases.md",
-        )
-    name = f"{project.service}-{kind}"
-    if host.services[name].desired == "down":
-        raise UnavailableError(name, "is stopped", next=up)
-    if settings.read_applied_config(host, f"{name}.default").get("clients") == []:
-        raise UnavailableError(name, "is closed for an upgrade", next=f"wait, or finish it: {up}")
-    return kind
+    with database_access.connect_database(environment, server) as database:
+        yield database
 
 
 @declare.command(
@@ -124,26 +83,10 @@ def import_dump(
 
     Example:  stead database import latest.dump
     """
-    if uses_fleet_engine():
-        with database_access.connect_databases(environment, None) as (project, databases):
-            database = databases.locate(project.service, None)
-            shell_command = project.format_command("database shell")
-            former = databases.import_dump(database, file, shell_command, wait_s=wait_s, yes=yes)
-            importing.show_result(former, shell_command, as_json=as_json)
-        return
-    with connect_server(environment, None) as (hosts, kind):
-        database = access.Database(hosts.data_host, hosts.project.service, kind)
-        shell_command = hosts.project.format_command("database shell")
-        importing.require_postgresql(database, shell_command)
-        hosts.require_all_connected("the application must restart on every host")
-        importing.confirm_import(database, database.service, yes=yes)
-        hosts.lock("database import")
-        operators.require_key(hosts)
-        map_concurrently(hosts.configured, Host.refresh_services)
-        choose_server(hosts, kind)  # Another command may have held the lock.
-        database = database._replace(host=hosts.data_host)
-        hosts.job_wait_s = wait_s
-        former = importing.replace_database(database, job_scopes.select_application(hosts), file)
+    with database_access.connect_databases(environment, None) as (project, databases):
+        database = databases.locate(project.service, None)
+        shell_command = project.format_command("database shell")
+        former = databases.import_dump(database, file, shell_command, wait_s=wait_s, yes=yes)
         importing.show_result(former, shell_command, as_json=as_json)
 
 

@@ -33,6 +33,8 @@ from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.leaving_data import accept_missing_data
 from stead.cli.project.overridden_variables import refuse_overridden_variables
+from stead.cli.project.plan_preview import preview_plan
+from stead.cli.project.result import Result
 from stead.cli.project.server_restarts import confirm_server_restarts
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
@@ -41,8 +43,6 @@ from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
-from stead.project.steps.build import preview_package
-from stead.project.up import Result
 from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
@@ -124,10 +124,9 @@ def deploy(
             options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
-            package = preview_package(checkout.path)
-            binds = tuple(package.binds)
+            binds, connected_variables = preview_plan(checkout.path)
             if not force:
-                refuse_overridden_variables(project, state, package.connections or ())
+                refuse_overridden_variables(project, state, connected_variables)
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:

@@ -9,7 +9,6 @@ import os
 from collections.abc import Generator, Sequence
 from contextlib import closing
 
-from stead.cli.project.engine import uses_fleet_engine
 from stead.environments import PRODUCTION
 from stead.files import project_directory
 from stead.hosts.attached_commands import run_attached
@@ -24,12 +23,12 @@ def run_on_project_host(args: Sequence[str], host_name: str, environment: str) -
     """Run a command on the named host, or on the first reachable one, and return its exit code."""
     environment = environment or os.environ.get("STEAD_ENV") or PRODUCTION
     project = project_directory.find_project(environment).project
-    logins, application = project.hosts, project.service if uses_fleet_engine() else ""
+    logins = project.hosts
     named_logins = [login for login in logins if host_name in (login.label, str(login))]
     with closing(connect_in_turn(named_logins or logins)) as connections:
         for ssh in connections:
             if named_logins or not host_name or has_hostname(ssh, host_name):
-                return run_attached(ssh, args, environment, application)
+                return run_attached(ssh, args, environment, project.service)
     raise NotFoundError(
         f"host {host_name}",
         f"is not a reachable host of {environment} in {PROJECT_FILE}",

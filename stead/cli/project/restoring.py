@@ -35,6 +35,7 @@ from stead.cli.project.data_replacement import DataReplacement
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
+from stead.cli.project.result import Result
 from stead.cli.project.saved_files import add_missing_files, revert_files
 from stead.cli.project.unfinished_restore import UnfinishedRestore
 from stead.files.fleet_file import FleetFile
@@ -45,7 +46,6 @@ from stead.hosts.confirmation import confirm_plan
 from stead.hosts.restore_time import format_at
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
-from stead.project.up import Result
 from steadlib.cli.console import say
 from steadlib.errors import BuildError, ConflictError, DeniedError, ServiceError, UsageError
 from supervisor.fleet.core.project_history import Command

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from stead.cli.project.engine import uses_fleet_engine
-from stead.cli.project.operate import connect_hosts
 from stead.cli.project.options import env_option
 from stead.files import project_directory
 from stead.hosts import site_commands
-from stead.project.health import inside
-from stead.project.hosts import Hosts
-from stead.project.steps import web
 from steadlib.cli import declare
 from steadlib.cli.options import json_option
-from steadlib.errors import ConflictError
 from supervisor.model.reverse_proxy import MAINTENANCE_KEY
 from supervisor.model.site_access import PASSWORD_KEY, hash_password
-lazy from stead.cli.project.site_rules import change_rule, require_domains, require_password_setting
+lazy from stead.cli.project.site_rules import change_rule, require_password_setting
 
 
 @declare.command(
@@ -37,14 +31,9 @@ def maintenance(state: str, message: str | None, environment: str, *, as_json: b
     Example:  stead maintenance on --message "Back at 10:00 UTC."
     """
     text = site_commands.choose_message(state, message)
-    if uses_fleet_engine():
-        checkout = project_directory.find_project(environment)
-        change_rule(checkout, "maintenance", MAINTENANCE_KEY, text)
-        site_commands.show_maintenance(checkout.project.service, state, as_json=as_json)
-        return
-    with connect_hosts(environment) as hosts:
-        lock_and_change_rule(hosts, "maintenance", MAINTENANCE_KEY, text)
-        site_commands.show_maintenance(hosts.project.service, state, as_json=as_json)
+    checkout = project_directory.find_project(environment)
+    change_rule(checkout, "maintenance", MAINTENANCE_KEY, text)
+    site_commands.show_maintenance(checkout.project.service, state, as_json=as_json)
 
 
 @declare.command(
@@ -63,26 +52,7 @@ def password(environment: str, *, as_json: bool) -> None:
     Example:  stead password --env staging
     """
     new_password = site_commands.generate_password()
-    if uses_fleet_engine():
-        checkout = project_directory.find_project(environment)
-        require_password_setting(checkout.project)
-        change_rule(checkout, "password", PASSWORD_KEY, hash_password(new_password))
-        site_commands.show_password(new_password, as_json=as_json)
-        return
-    with connect_hosts(environment) as hosts:
-        require_password_setting(hosts.project)
-        lock_and_change_rule(hosts, "password", PASSWORD_KEY, hash_password(new_password))
-        site_commands.show_password(new_password, as_json=as_json)
-
-
-def lock_and_change_rule(hosts: Hosts, command_name: str, key: str, value: str) -> None:
-    project = hosts.project
-    require_domains(project, project.domains)
-    hosts.lock(command_name)
-    if value and (outdated := inside.list_outdated_proxies(hosts)):
-        raise ConflictError(
-            f"the reverse proxy on {', '.join(outdated)}",
-            "is not running, or is too old for this command",
-            next=project.format_command("up"),
-        )
-    web.change_rules(hosts, {key: value})
+    checkout = project_directory.find_project(environment)
+    require_password_setting(checkout.project)
+    change_rule(checkout, "password", PASSWORD_KEY, hash_password(new_password))
+    site_commands.show_password(new_password, as_json=as_json)

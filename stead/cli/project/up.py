@@ -7,16 +7,13 @@ import os
 import click
 
 from hart.ident import Ident
-from stead.cli.project.engine import uses_fleet_engine
 from stead.cli.project.options import env_option, hosts_option
+from stead.cli.project.result import Result
 from stead.files import project_directory
 from stead.hosts import running_jobs
 from stead.hosts.build_source import PlanChoice
 from stead.hosts.login import Login
 from stead.hosts.options import yes_option
-from stead.project.database import upgrade
-from stead.project.up import Request, Result
-from stead.project.up import up as bring_up
 from steadlib.cli import declare
 from steadlib.cli.console import say, show_json, show_lines
 from steadlib.cli.invocation import describe_running_time
@@ -90,7 +87,7 @@ lazy from stead.cli.project.deploying import build_options, deploy
 @click.option(
     "--force",
     is_flag=True,
-    help="Allow deploying an older commit, or continue after a failed restore.",
+    help="Allow deploying an older commit, or a directory outside Git.",
 )
 @click.option(
     "--leave-data",
@@ -121,9 +118,6 @@ def up(
     HTTPS. Each host needs systemd and an account with sudo access. The first five options are saved
     in stead.toml. If the command is interrupted, run it again to continue.
 
-    This is equivalent to running `stead pkg build`, followed by `stead pkg install`, `svc load` and
-    `rollout start` on the hosts.
-
     \b
     Examples:
       stead up --host deploy@web1.example.org --domain shop.example.org
@@ -141,23 +135,12 @@ def up(
     if image.startswith(("/", "./", "../")):  # The builder works in the project's directory.
         image = f"./{os.path.relpath(image, checkout.path)}"
     choice = PlanChoice(image, native, tuple(",".join(accept).split(",")), not no_sandbox)
-    if uses_fleet_engine():
-        builds = BuildOptions(
-            refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
-        )
-        hosts = host_departure.HostOptions(may_leave_data=leave_data, job_wait_s=wait_s)
-        result = deploy(checkout, build_options(builds, yes=yes), force=force, hosts=hosts)
-        show_result(result, as_json=as_json)
-        return
-    request = Request(
-        plan_choice=choice,
-        should_refresh=refresh,
-        job_wait_s=wait_s,
-        assume_yes=yes,
-        force=force,
-        may_abandon_data=leave_data,
+    builds = BuildOptions(
+        refreshes=refresh, accepted=choice.accepted, sandbox=choice.sandbox, choice=choice
     )
-    show_result(bring_up(checkout, request, upgrade.apply_settings), as_json=as_json)
+    hosts = host_departure.HostOptions(may_leave_data=leave_data, job_wait_s=wait_s)
+    result = deploy(checkout, build_options(builds, yes=yes), force=force, hosts=hosts)
+    show_result(result, as_json=as_json)
 
 
 force_settings_option = click.option(
@@ -192,28 +175,12 @@ def add_host(
         [*project_directory.find_project(environment).project.hosts, *map(Login.parse, hosts)]
     )
     checkout = project_directory.find_project(environment, {"hosts": list(map(str, logins))})
-    if uses_fleet_engine():
-        changes = host_departure.HostOptions(
-            keeps_releases=True, added=tuple(map(Login.parse, hosts)), job_wait_s=wait_s
-        )
-        options = build_options(BuildOptions(), yes=yes)
-        result = deploy(checkout, options, force=force, command="host add", hosts=changes)
-        show_result(result, as_json=as_json)
-        return
-    show_result(
-        bring_up(
-            checkout,
-            Request(
-                command_name="host add",
-                job_wait_s=wait_s,
-                hosts_to_add=[Login.parse(host).label for host in hosts],
-                should_build=False,
-                force=force,
-                assume_yes=yes,
-            ),
-        ),
-        as_json=as_json,
+    changes = host_departure.HostOptions(
+        keeps_releases=True, added=tuple(map(Login.parse, hosts)), job_wait_s=wait_s
     )
+    options = build_options(BuildOptions(), yes=yes)
+    result = deploy(checkout, options, force=force, command="host add", hosts=changes)
+    show_result(result, as_json=as_json)
 
 
 @declare.command(
@@ -274,37 +241,19 @@ def remove_host(
             "would have no hosts left",
             next=f"to stop the project: {project.format_command('down')}",
         )
-    if uses_fleet_engine():
-        changes = host_departure.HostOptions(
-            keeps_releases=True,
-            removed=tuple(map(Login.parse, hosts)),
-            listed_labels=tuple(configured_labels),
-            forgets=forget,
-            purges=purge,
-            may_leave_data=leave_data,
-            job_wait_s=wait_s,
-        )
-        checkout = project_directory.find_project(environment, {"hosts": remaining})
-        options = build_options(BuildOptions(), yes=yes)
-        result = deploy(checkout, options, force=force, command="host remove", hosts=changes)
-        show_result(result, as_json=as_json)
-        return
-    request = Request(
-        command_name="host remove",
+    changes = host_departure.HostOptions(
+        keeps_releases=True,
+        removed=tuple(map(Login.parse, hosts)),
+        listed_labels=tuple(configured_labels),
+        forgets=forget,
+        purges=purge,
+        may_leave_data=leave_data,
         job_wait_s=wait_s,
-        checks_protection=False,
-        should_build=False,
-        force=force,
-        assume_yes=yes,
-        may_abandon_data=leave_data,
-        hosts_to_purge=labels if purge else (),
-        hosts_to_forget=labels if forget else (),
-        unlisted_hosts=[label for label in labels if label not in configured_labels],
     )
-    show_result(
-        bring_up(project_directory.find_project(environment, {"hosts": remaining}), request),
-        as_json=as_json,
-    )
+    checkout = project_directory.find_project(environment, {"hosts": remaining})
+    options = build_options(BuildOptions(), yes=yes)
+    result = deploy(checkout, options, force=force, command="host remove", hosts=changes)
+    show_result(result, as_json=as_json)
 
 
 def show_result(result: Result, *, as_json: bool) -> None:

@@ -54,20 +54,19 @@ class Database(NamedTuple):
     host: HostConnection
     service: str
     kind: str
-    bound: BoundDatabase | None = None  # A project has a server of its own instead.
+    bound: BoundDatabase
 
     @property
     def server(self) -> str:
-        return self.bound.server if self.bound else f"{self.service}-{self.kind}"
+        return self.bound.server
 
 
 def format_shell_command(
-    service: str, kind: str, bound: BoundDatabase | None, *, is_admin: bool
+    service: str, kind: str, bound: BoundDatabase, *, is_admin: bool
 ) -> list[str]:
     """Return the arguments with which `stead` runs a database's client on the database's host."""
     command = ["database", "host-shell", *(["--admin"] if is_admin else [])]
-    if bound is not None:
-        command += ["--bound", bound.group, bound.user, bound.database]
+    command += ["--bound", bound.group, bound.user, bound.database]
     return [*command, service, kind]
 
 

@@ -10,7 +10,7 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.hosts import running_jobs
 from stead.hosts.confirmation import confirm_plan
 from stead.hosts.database.access import Database
-from stead.hosts.database.operations import HoldBackups, LoadDump, SwapDatabase
+from stead.hosts.database.operations import LoadDump, SwapDatabase
 from stead.hosts.pause import Application
 from stead.hosts.protocol import CHUNK_SIZE
 from steadlib.cli.console import say, show_outcome
@@ -69,13 +69,11 @@ def replace_database(database: Database, application: Application, file: BinaryI
         say(f"omitted from the dump: {', '.join(omitted)}")
     former = f"before_import_{datetime.fromtimestamp(clock.wall(), UTC):%Y%m%d_%H%M%S}"
     running_jobs.finish(application.job_scope)  # Another run may have begun during the upload.
-    if bound is None:
-        host.call(HoldBackups(service))
     active = application.list_active()
     was_ready = any(item.host.services[item.service].ready for item in active)
     try:
         application.stop(application.instances, replaces_data=True)
-        host.call(SwapDatabase(service, former, bound=bound))
+        host.call(SwapDatabase(service, former, bound))
     except SteadError:
         application.start(active)
         raise
@@ -87,7 +85,7 @@ def replace_database(database: Database, application: Application, file: BinaryI
             raise
         say(f"{service} does not start with the imported data; switching back to {former}")
         application.stop(active)
-        host.call(SwapDatabase(service, former, is_revert=True, bound=bound))
+        host.call(SwapDatabase(service, former, bound, is_revert=True))
         say("the former database is in use again")
         application.start(active)
         error.cause += f"\nthe import was rolled back, and is kept as the database {former}_failed"

@@ -1,7 +1,6 @@
 """The agent operations of `stead database`.
 
-`service` is the application, and `kind` is a type of server such as "redis". Without `bound`, an
-operation concerns the server `SERVICE-KIND` of a project.
+`service` is the application, and `kind` is a type of server such as "redis".
 """
 
 from msgspec import Struct
@@ -10,7 +9,7 @@ from stead.hosts.protocol import Operation
 
 
 class BoundDatabase(Struct, frozen=True, kw_only=True):
-    """The database of a fleet's service, on a server that other services may use too."""
+    """The database of a service, on a server that other services may use too."""
 
     group: str  # The server's service group.
     user: str
@@ -31,27 +30,21 @@ class DatabaseLogin(Struct, frozen=True):
 class GetDatabaseLogin(Operation[DatabaseLogin], tag="database_login"):
     service: str
     kind: str
-    bound: BoundDatabase | None = None
+    bound: BoundDatabase
 
 
 class DumpDatabase(Operation[None], tag="dump_database"):
     service: str
     kind: str
     is_plain: bool
-    bound: BoundDatabase | None = None
+    bound: BoundDatabase
 
 
 class LoadDump(Operation[list[str]], tag="load_dump"):
     """Load the dump that follows into a new database, and describe what was omitted."""
 
     service: str
-    bound: BoundDatabase | None = None
-
-
-class HoldBackups(Operation[None], tag="hold_backups"):
-    """Wait for a project's running backup, and delay further ones until this command exits."""
-
-    service: str
+    bound: BoundDatabase
 
 
 class SwapDatabase(Operation[None], tag="swap_database"):
@@ -59,5 +52,5 @@ class SwapDatabase(Operation[None], tag="swap_database"):
 
     service: str
     former: str
+    bound: BoundDatabase
     is_revert: bool = False
-    bound: BoundDatabase | None = None

@@ -97,7 +97,6 @@ class FleetDatabases:
 
     def list_users(self, database: Database) -> list[str]:
         """Return the services that use a database, such as an application and its worker."""
-        assert database.bound is not None
         kind, group = database.kind, database.bound.group
         return [
             name

@@ -20,10 +20,12 @@ from steadlib.version_check import require_supported_version
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
+from supervisor.model.storage.project_paths import PROJECTS_DIR, RECORD_FILE
 
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
 FIRST_PRIVATE_VERSION: Final = (0, 6)  # Older versions can neither run nor use a private depot.
+FIRST_CONVERTING_VERSION: Final = (0, 6)  # It cannot finish a restore of an older version.
 ERASE_ADVICE: Final = (
     "remove it from [hosts]; or, to erase it, run stead sup uninstall --purge there"
 )
@@ -40,6 +42,7 @@ tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell depot_private "$(grep -l -e {PRIVATE_OPTION} {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
+tell restores "$(cd {PROJECTS_DIR} 2>/dev/null && {{ ls */cutover.json; grep -lE '"(unfinished_restore|restoring)": "[^"]' */{RECORD_FILE}; }} 2>/dev/null | cut -d/ -f1 | xargs)"
 tell nft "$({preflight.FIND_NFT_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """  # noqa: E501
@@ -61,6 +64,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     has_private_depot: bool = False
     has_fresh_certificate: bool = False
     has_nft: bool = False
+    restoring_projects: frozenset[str] = frozenset()  # Those that Stead 0.5.0 has begun to restore.
 
     @classmethod
     def parse(cls, output: str) -> HostSurvey:
@@ -81,6 +85,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_private_depot=bool(facts.get("depot_private")),
             has_fresh_certificate=bool(facts.get("certificate")),
             has_nft=bool(facts.get("nft")),
+            restoring_projects=frozenset(facts.get("restores", "").split()),
         )
 
     @property
@@ -103,6 +108,14 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
 def check_versions(surveys: Mapping[str, HostSurvey]) -> None:
     for host, survey in surveys.items():
         require_supported_version(host, survey.system.stead_version)
+        is_old = parse_version(survey.system.stead_version) < FIRST_CONVERTING_VERSION
+        if is_old and survey.restoring_projects:
+            raise ConflictError(
+                host,
+                f"has an unfinished restore of {min(survey.restoring_projects)}, which cannot be "
+                "finished after an upgrade",
+                next="repeat that stead restore with Stead 0.5.0",
+            )
 
 
 def check_membership(

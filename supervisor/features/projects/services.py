@@ -45,8 +45,3 @@ def has_foreign_archiver(service: str, loaded: Mapping[str, ServiceRow]) -> bool
     """Return whether a user's service has the archiver's name, which older versions allowed."""
     row = loaded.get(get_archiver_name(service))
     return row is not None and not f"{row.ident}/".startswith(f"{BACKUP_PACKAGE}/")
-
-
-def list_project_groups(service: str) -> list[str]:
-    """Return the groups of the application and of the servers that it may need."""
-    return [f"{name}.default" for name in (service, *list_possible_servers(service))]

@@ -1,12 +1,10 @@
 """The project record, which lists a project's hosts, deployments and package signers.
 
-A project is an application that `stead up` deploys to a set of hosts over SSH. Each host has a copy
-of the record, which is written while all of the hosts are locked. Unknown keys are ignored.
+Stead 0.5.0 has written a copy of it to each host of a project. It is only read, to protect and to
+convert such a project. Unknown keys are ignored.
 
 If the copies differ, the one with the highest `generation` is used, so that a host that missed a
-restore never decides (see stead/project/backups/lineage.py). Within a generation, the highest
-`revision` is used. Each change increments the revision, and raises it to the current Unix time if
-that is larger, which also orders the records of hosts that do not know each other.
+restore never decides. Within a generation, the highest `revision` is used.
 """
 
 from __future__ import annotations
@@ -88,7 +86,7 @@ class Restore(Struct, frozen=True, kw_only=True):
 
 
 class State(Struct, frozen=True, kw_only=True):
-    """An entry in a project's history (see stead/project/history.py).
+    """An entry in a project's history.
 
     - `parent` is the hash of the previous entry.
     - `command` made the change, or is empty if the state was found on the hosts. `by` ran it.
@@ -187,6 +185,10 @@ class Record(Struct, frozen=True, kw_only=True):
     @classmethod
     def from_wire(cls, value: object) -> Record:
         return from_plain(value, cls, thing="the project record")
+
+    @property
+    def is_isolated(self) -> bool:
+        return "--isolate=true" in self.options
 
     @property
     def only_login(self) -> str:

@@ -67,19 +67,6 @@ def sign(message: bytes, fingerprints: Sequence[str]) -> bytes:
     return _run_ssh_keygen(message, paths[key]) if key else b""
 
 
-def has_key(fingerprints: Sequence[str]) -> bool:
-    """Return whether `sign` would use one of these keys, as far as is known without a prompt."""
-    if configured := os.environ.get(KEY_VARIABLE):
-        public_file = Path(f"{configured.removesuffix('.pub')}.pub").expanduser()
-        try:
-            keys = [public_file.read_text(errors="replace")]
-        except OSError:
-            return True
-    else:
-        keys = [*_list_agent_keys(), *dict(_list_key_files())]
-    return bool(_choose_key(keys, fingerprints))
-
-
 def _choose_key(keys: Iterable[str], fingerprints: Sequence[str]) -> str:
     """Return the key whose fingerprint is listed first, or "" if none is listed."""
     keys_by_fingerprint = {}

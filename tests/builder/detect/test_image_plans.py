@@ -22,9 +22,8 @@ from builder.plan.questions import read_questions
 from hart.image.launcher.relay import plan_routes
 from stead.cli.project import variable_input
 from stead.hosts import plan_questions
-from stead.hosts.build_source import PlanChoice
 from stead.hosts.plan_files import list_image_files
-from stead.project.steps.build import check_questions
+from stead.hosts.plan_questions import require_answers
 from steadlib.errors import ConflictError, NotFoundError, PlanError, UsageError
 
 pytestmark = pytest.mark.usefixtures("compose_program")
@@ -871,13 +870,12 @@ def test_a_command_for_another_dockerfile_is_not_used() -> None:
 )
 def test_a_new_plan_does_not_ask_for_what_the_hosts_have(stored, expected) -> None:
     init_service({"env_file": ".env"}, {".env": "TITLE=a\nFEED=b\nDEBUG=1"})
-    hosts = Mock(project_dir=Path())
-    hosts.project.environment = "production"
-    hosts.project.format_command = str
-    hosts.data_host.call.return_value = {"env": stored}
+    keys = [f"env.{name}" for name in stored]
     omissions = []
     try:
-        check_questions(hosts, PlanChoice())
+        require_answers(
+            Path(), "production", (), command="up", set_command="set", provided_keys=keys
+        )
     except ConflictError as error:
         omissions = error.data["omissions"]
     assert omissions == expected

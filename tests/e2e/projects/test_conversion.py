@@ -11,7 +11,6 @@ from itertools import count
 
 import pytest
 
-from stead.cli.project.engine import ENGINE_VARIABLE
 from supervisor.base import clock
 from tests.support.lab.databases import (
     REDIS,
@@ -36,7 +35,6 @@ HASH_BACKUPS = "cd /var/backups/stead; find greeter greeter.log -type f | sort |
 @pytest.fixture
 def old(ann, lab):
     """Return Ann's laptop before its upgrade."""
-    ann.env[ENGINE_VARIABLE] = "fleet"
     return OldLaptop(lab, build_released(PREVIOUS), ann.home)
 
 

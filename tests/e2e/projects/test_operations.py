@@ -8,7 +8,6 @@ from copy import copy
 
 import pytest
 
-from stead.cli.project.engine import ENGINE_VARIABLE
 from tests.support.lab.deployments import DOMAIN, deploy_greeter
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -21,7 +20,6 @@ STAGING = "--env=staging"
 
 def test_a_project_is_operated_from_its_directory(ann: Laptop, lab: Lab) -> None:
     """Each step continues with the deployment that the previous step has left."""
-    ann.env[ENGINE_VARIABLE] = "fleet"
     first, second = deploy_greeter(ann, 2)
     check_status_and_host_commands(ann, lab, second)
     check_maintenance(ann, lab, first)
@@ -30,7 +28,6 @@ def test_a_project_is_operated_from_its_directory(ann: Laptop, lab: Lab) -> None
 
 
 def test_a_deployer_is_removed_and_the_first_host_is_lost(ann: Laptop, lab: Lab) -> None:
-    ann.env[ENGINE_VARIABLE] = "fleet"
     first, _ = deploy_greeter(ann, 2)
     check_deployers(ann)
     check_unreachable_first_host(ann, lab, first)
@@ -116,7 +113,6 @@ def check_staging(ann: Laptop, lab: Lab, host: str, messages: list[dict]) -> Non
 
 def check_deployers(ann: Laptop) -> None:
     bob = ann.clone("bob")
-    bob.env[ENGINE_VARIABLE] = "fleet"
     bob.commit("server.pl", '"one"', '"two"')
     bob.stead("up")
     assert [row["person"] for row in bob.json("deployer", "list")] == ["ann", "bob"]

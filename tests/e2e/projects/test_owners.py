@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from stead.cli.project.engine import ENGINE_VARIABLE
 from tests.support.lab.deployments import (
     DOMAIN,
     FAST_ROLLOUT,
@@ -36,9 +35,7 @@ update.min_healthy_time = "1s"
 
 
 def create_repository(ann: Laptop, person: str, name: str, settings: str) -> Laptop:
-    laptop = ann.clone(person).create("greeter", settings, name=name)
-    laptop.env[ENGINE_VARIABLE] = "fleet"
-    return laptop
+    return ann.clone(person).create("greeter", settings, name=name)
 
 
 def count_starts(lab: Lab, hosts: list[str], service: str) -> list[int]:
@@ -47,7 +44,6 @@ def count_starts(lab: Lab, hosts: list[str], service: str) -> list[int]:
 
 
 def test_two_repositories_deploy_at_once_and_one_release_is_bad(ann: Laptop, lab: Lab) -> None:
-    ann.env[ENGINE_VARIABLE] = "fleet"
     hosts = deploy_greeter(ann, 2)
     lab.point_dns(OTHER_DOMAIN, *hosts)
     bob = create_repository(ann, "bob", "blog", FAST_ROLLOUT)
@@ -82,7 +78,6 @@ def test_two_repositories_deploy_at_once_and_one_release_is_bad(ann: Laptop, lab
 
 
 def test_a_fleet_neither_stops_nor_erases_the_host_of_a_project(ann: Laptop, lab: Lab) -> None:
-    ann.env[ENGINE_VARIABLE] = "fleet"
     (shared,) = deploy_greeter(ann, 1)
     (other,) = lab.boot(1)
     lab.point_dns(f"api.{DOMAIN}", shared, other)

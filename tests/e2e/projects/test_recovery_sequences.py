@@ -1,7 +1,7 @@
 """Check the in-memory recovery model against real hosts.
 
 A generated sequence of backups, outages and restores must have the same results on both.
-tests/stead/project/backups/test_sequences.py runs a thousand sequences on the model alone.
+tests/supervisor/backups/test_recovery_sequences.py runs a thousand sequences on the model alone.
 
 `lab` provides the test hosts, and `ann` is the laptop of the developer who deploys to them.
 """
@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from stead.cli.project.engine import uses_fleet_engine
 from tests.support.lab.backup_damage import CORRUPT_PACK, LARGEST_PACK
 from tests.support.lab.databases import (
     AFTER_COMMIT,
@@ -33,7 +32,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(1400)]
 # A restore is killed at one of these messages, before or after it commits.
 KILL_MESSAGES = {
-    "before": BEFORE_COMMIT if uses_fleet_engine() else "switching to the restored data",
+    "before": BEFORE_COMMIT,
     "after": AFTER_COMMIT,
 }
 

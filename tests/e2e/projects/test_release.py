@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from stead.cli.project.engine import ENGINE_VARIABLE, uses_fleet_engine
 from tests.support import debian, release_builds
 from tests.support.aws.fake_aws import serving
 from tests.support.lab.installer import install
@@ -141,7 +140,7 @@ def test_tutorial_works_on_debian_with_system_python(
         "unset XDG_DATA_HOME XDG_STATE_HOME; git config --global user.name Ann; "
         "git config --global user.email ann@example.org"
     )
-    variables = {"PATH": path, ENGINE_VARIABLE: os.environ.get(ENGINE_VARIABLE, "")}
+    variables = {"PATH": path}
     run_tutorial(page, home, timeout_s=1200, before=f"{stead}\n{curl}\n{identity}", **variables)
     warnings = [line for line in (home / "shown").read_text().splitlines() if "warning" in line]
     expected = (
@@ -221,10 +220,10 @@ def test_stead_from_a_git_url_builds_its_own_bundle_and_serves_https(
     create_application, _ = parse_shell_blocks(OWN_HOSTS_TUTORIAL.read_text())[0]
     run("sh", "-ec", create_application, cwd=home)
     up = ("stead", "up", f"--host={host}", "--domain=hello.test", "--certificates=internal")
-    if uses_fleet_engine():  # A site that cannot be visited is no success, until the file says so.
-        assert NO_VISITS in run(*up, cwd=home / "hello", code=Exit.UNAVAILABLE)
-        with (home / "hello/stead.toml").open("a") as file:
-            file.write(f"{NO_VISITS}\n")
+    # A site that cannot be visited is no success, until the file says so.
+    assert NO_VISITS in run(*up, cwd=home / "hello", code=Exit.UNAVAILABLE)
+    with (home / "hello/stead.toml").open("a") as file:
+        file.write(f"{NO_VISITS}\n")
     run(*up, cwd=home / "hello")
     address = f"hello.test:443:{lab.address(host)}"
     request = ["curl", "-sk", "--noproxy", "*", "--resolve", address, "https://hello.test/"]

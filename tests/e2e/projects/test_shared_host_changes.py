@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from stead.cli.project.engine import ENGINE_VARIABLE
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, SECRET
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
@@ -17,7 +16,7 @@ def test_a_project_moves_with_its_secrets_and_spares_another_project(ann: Laptop
     alias = first.removeprefix("deploy@")
     with (lab.folder / "ssh_config").open("a") as config:
         config.write(f"Host {alias}\n  User deploy\n")
-    ann.create("greeter", FAST_ROLLOUT).env[ENGINE_VARIABLE] = "fleet"
+    ann.create("greeter", FAST_ROLLOUT)
     ann.stead("up", f"--host={alias}", f"--domain={DOMAIN}", "--certificates=none")
     # The application quotes this secret when it crashes, and the rollback then drops it.
     assert "bad mood" not in ann.stead("set", "MOOD", stdin="bad mood", code=Exit.SERVICE_FAILED)
@@ -37,7 +36,6 @@ def test_a_project_moves_with_its_secrets_and_spares_another_project(ann: Laptop
     assert lab.run(second, "ls /hab/projects/.packages").stdout.startswith("greeter-greeter-")
 
     bob = ann.clone("bob").create("greeter", FAST_ROLLOUT, name="blog")
-    bob.env[ENGINE_VARIABLE] = "fleet"
     bob.stead("up", f"--host={second}", f"--domain=blog.{DOMAIN}", "--certificates=none")
     ann.stead("host", "add", third)
     ann.stead("host", "remove", second, "--purge", "--yes")

@@ -10,8 +10,9 @@ from unittest.mock import Mock
 import pytest
 
 from stead.hosts import local_state
+from stead.hosts.bundles.sources import Sources
+from stead.hosts.install import plan_installs
 from stead.hosts.preflight import Survey
-from stead.project.bundles.programs import plan_installs
 from steadlib.errors import NotFoundError, TrustError
 from tests.support.aws.fake_aws import serving
 
@@ -45,7 +46,7 @@ def fetch(host_release: str = "") -> list[bytes]:
     survey = Survey(
         system="Linux", cpu_architecture="x86_64", has_systemd=True, stead_release=host_release
     )
-    archives = plan_installs(Mock(project=Mock(hosts=())), {Mock(): survey})
+    archives = plan_installs({Mock(): survey}, Sources(Mock()), yes=True)
     return [archive.path.read_bytes() for archive in archives.values()]
 
 

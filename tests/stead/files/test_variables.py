@@ -7,7 +7,7 @@ from stead.files import variables
 from stead.files.variables import SET_VARIABLES_MAX
 from steadlib.errors import FormatError, LimitError, UsageError
 from supervisor.gossip.records.records import RING_DOCUMENTS
-from supervisor.model.secrets.versions import choose_next_version
+from supervisor.model.secrets.versions import KEPT_VALUES, choose_next_version
 
 
 def test_arguments_are_classified_as_plain_secret_or_prompted() -> None:
@@ -30,14 +30,6 @@ def test_common_mistake_is_rejected(arguments: list[str]) -> None:
     """The mistakes are a space in place of "=", and setting PORT, which Stead manages."""
     with pytest.raises(UsageError, match=arguments[0].partition("=")[0]):
         variables.classify_assignments(arguments, "production")
-
-
-def test_changed_and_removed_keys_are_listed() -> None:
-    before, after = (
-        {"env": {"A": "1", "B": {"secret": "b.v2"}, "C": "3"}},
-        {"env": {"A": "1", "B": {"secret": "b.v1"}}},
-    )
-    assert variables.list_changed_keys(before, after) == ["B", "C"]
 
 
 def test_common_dotenv_syntax_is_parsed() -> None:
@@ -64,14 +56,6 @@ def test_syntax_error_shows_line_number_but_not_content() -> None:
     with pytest.raises(FormatError, match="line 2") as raised:
         variables.from_file('A=1\nB="hunter2\n', ".env")
     assert "hunter2" not in str(raised.value)
-
-
-def test_three_previous_versions_of_secret_are_kept() -> None:
-    """Version 1 is in use, and versions 4 to 6 are the three newest of the others."""
-    stored = ["env.OTHER", *(f"env.K.v{number}" for number in range(1, 7))]
-    assert variables.find_unused_secrets(
-        stored, {"env": {"K": {"secret": "ring:s.default/env.K.v1"}}}
-    ) == ["env.K.v2", "env.K.v3"]
 
 
 def test_references_in_a_file_are_expanded() -> None:
@@ -108,17 +92,16 @@ def test_value_with_nul_or_invalid_utf8_is_rejected(value: str) -> None:
         variables.validate_values({"env.A": value})
 
 
-def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None:
-    values = {f"env.V{number}": "x" for number in range(SET_VARIABLES_MAX)}
-    variables.validate_values(values)
-    with pytest.raises(LimitError, match=f"the limit is {SET_VARIABLES_MAX}"):
-        variables.validate_values({**values, "env.MORE": "x"})
-    # The ring (the cluster) stores one document per value: the kept ones, the current one and a new
-    # one.
-    assert SET_VARIABLES_MAX * (variables.KEPT_VALUES + 2) < RING_DOCUMENTS
-
-
 def test_secret_version_increases_even_if_clock_goes_backward() -> None:
     """The version is the time in milliseconds, unless a stored version is higher."""
     assert choose_next_version(["env.KEY", "env.KEY.v5000"], now_s=7.0) == 7000
     assert choose_next_version(["env.KEY", "env.KEY.v9000"], now_s=7.0) == 9001
+
+
+def test_the_number_of_variables_is_limited_to_what_the_ring_can_store() -> None:
+    values = {f"env.V{number}": "x" for number in range(SET_VARIABLES_MAX)}
+    variables.validate_values(values)
+    with pytest.raises(LimitError):
+        variables.validate_values({**values, "env.MORE": "x"})
+    # The ring stores one document per value: the kept ones, the current one and a new one.
+    assert SET_VARIABLES_MAX * (KEPT_VALUES + 2) < RING_DOCUMENTS

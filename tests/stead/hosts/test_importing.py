@@ -6,10 +6,11 @@ from unittest.mock import Mock
 import pytest
 
 from stead.hosts.database.access import Database
-from stead.hosts.database.importing import replace_database
+from stead.hosts.database.importing import replace_database, require_postgresql
+from stead.hosts.database.operations import BoundDatabase
 from stead.hosts.pause import Application, Instance
 from stead.hosts.running_jobs import Scope
-from steadlib.errors import ConflictError, ErrorCode
+from steadlib.errors import ConflictError, ErrorCode, UsageError
 from supervisor.model.messages.service import StartService, StopService
 from supervisor.model.messages.service_status import RunRow, ServiceRow
 from tests.support.errors import raises_error
@@ -25,7 +26,8 @@ def create_host(desired, *, is_current=True):
 def import_dump(*hosts):
     jobs = Scope({host: ["shop"] for host in hosts}, wait_s=0.01)
     application = Application("shop", [Instance(host, "shop") for host in hosts], jobs, "stead up")
-    replace_database(Database(hosts[0], "shop", "postgresql"), application, BytesIO())
+    bound = BoundDatabase(group="db.default", user="shop", database="shop")
+    replace_database(Database(hosts[0], "shop", "postgresql", bound), application, BytesIO())
 
 
 def test_a_stopped_instance_also_learns_of_the_import_and_stays_stopped():
@@ -53,3 +55,9 @@ def test_a_host_that_would_skip_the_hook_is_refused_before_the_upload():
     with pytest.raises(ConflictError):
         import_dump(current, create_host("up", is_current=False))
     assert not current.method_calls
+
+
+def test_import_is_refused_if_the_server_is_not_postgresql():
+    bound = BoundDatabase(group="shop-mariadb.default", user="shop", database="shop")
+    with pytest.raises(UsageError, match="shop-mariadb"):
+        require_postgresql(Database(None, "shop", "mariadb", bound), "stead database shell")

@@ -5,13 +5,10 @@ A `Source` is a location with backups and, optionally, an archive of PostgreSQL'
 use the newest data that matches the request, and never substitute a different time.
 """
 
-import math
-
 import pytest
 from msgspec.structs import replace
 
 from stead.hosts.restore_time import parse_at
-from stead.project.restoring.releases import list_server_candidates
 from steadlib.errors import ConflictError, NotFoundError
 from supervisor.backups import restore_choice
 from supervisor.backups.log_catalog import LogEntry, LogRange
@@ -134,44 +131,6 @@ def test_a_missing_log_is_replaced_by_the_dump_in_another_source():
     assert (chosen.source, chosen.earlier_dump) == (far, DUMP)
 
 
-def test_an_earlier_base_backup_replaces_a_damaged_one():
-    base, piece = make_wal_archive(900, 3000)
-    source = Source(name="a", snapshots=[DUMP], log=[base, replace(base, at=2000), piece])
-    first = choose(source, at=2500)
-    second = choose(*restore_choice.exclude([source], first, is_log=True), at=2500)
-    assert (first.log.recovery.base.at, second.log.recovery.base.at) == (2000, 900)
-
-
-@pytest.mark.parametrize(
-    ("is_copy_host", "backup_id", "expected"),
-    [(False, "", True), (True, "", False), (False, "dump", False)],
-)
-def test_unmaintained_source_may_be_outdated_if_main_source_is_unreadable(
-    is_copy_host, backup_id, expected
-):
-    """A maintained source is one that Stead keeps up to date. Source a is unreadable.
-
-    A backup that the user has named is never considered outdated.
-    """
-    sources = [
-        Source(name="a", is_maintained=True),
-        Source(name="b", snapshots=[DUMP], is_maintained=is_copy_host),
-    ]
-    goal = Goal(service="shop", backup_id=backup_id)
-    assert (
-        restore_choice.may_be_outdated(sources, goal, restore_choice.choose(sources, goal), ["a"])
-        is expected
-    )
-
-
-def test_dump_may_be_outdated_if_wal_is_unreadable():
-    sources = [Source(name="bucket", snapshots=[DUMP], is_maintained=True, is_remote=True)]
-    goal = Goal(service="shop", **HOST_LOST)
-    assert restore_choice.may_be_outdated(
-        sources, goal, restore_choice.choose(sources, goal), ["bucket"]
-    )
-
-
 @pytest.mark.parametrize(("log", "moment"), [([], 1000), (make_wal_archive(900, 1500), 1500)])
 def test_backup_with_missing_wal_is_chosen_but_flagged_as_short(log, moment):
     chosen = choose(Source(name="a", snapshots=[DUMP, HOURLY], log=log), **HOST_LOST)
@@ -213,26 +172,6 @@ def test_wal_without_own_backup_requires_known_initial_backup():
     with pytest.raises(ConflictError):
         choose(source, **HOST_LOST)
     assert choose(source, backup_id="dump", at=LATEST, **HOST_LOST).database_moment == 5000
-
-
-@pytest.mark.parametrize(
-    ("kind", "saved", "expected"),
-    [("postgresql", "18.1", "18.2"), ("postgresql", "16.4", "16.4"), ("redis", "16.4", "18.2")],
-)
-def test_only_postgresql_returns_to_the_major_version_of_the_backup(kind, saved, expected):
-    release = f"shop/{kind}/{{}}/20260101000000".format
-    candidates = list_server_candidates(
-        kind, loaded=release("18.2"), recorded="", saved=release(saved)
-    )
-    assert candidates[0] == release(expected)
-
-
-def test_a_leftover_is_not_outdated_if_every_source_is_readable():
-    sources = [Source(name="a", is_maintained=True), Source(name="b", snapshots=[DUMP])]
-    goal = Goal(service="shop")
-    assert not restore_choice.may_be_outdated(
-        sources, goal, restore_choice.choose(sources, goal), []
-    )
 
 
 @pytest.mark.parametrize(
@@ -344,44 +283,6 @@ def test_a_copy_is_found_by_its_name_in_the_repository():
 def test_backups_of_older_versions_are_ordered_by_their_locations_age():
     old, new = replace(DUMP, sequence=9, writer="b@1"), replace(DUMP, id="new", writer="a@2")
     assert restore_choice.list_snapshots([Source(name="a", snapshots=[new, old])]) == [old, new]
-
-
-def test_an_alternative_loses_as_much_as_its_oldest_part():
-    damaged = Source(name="a", snapshots=[HOURLY], log=make_wal_archive(900, 3000))
-    intact = Source(name="b", snapshots=[DUMP])
-    best = choose(damaged, intact, at=LATEST)
-    remaining = restore_choice.exclude([damaged, intact], best, is_log=False)
-    assert remaining == [replace(damaged, snapshots=()), intact]
-    assert restore_choice.measure_loss(best, choose(*remaining, at=LATEST)) == 1000
-    dump_only = choose(intact)
-    assert restore_choice.measure_loss(best, dump_only) == 2000
-    assert (
-        restore_choice.measure_loss(best, replace(dump_only, backup=replace(DUMP, generation=7)))
-        == math.inf
-    )
-
-
-@pytest.mark.parametrize(
-    ("fields", "at", "expected"),
-    [
-        ({}, None, True),
-        ({}, LATEST, True),
-        ({}, 1500, False),
-        ({"is_named": True}, LATEST, False),
-        ({"is_remote": True}, None, False),
-        ({"is_named": True, "is_maintained": False}, None, False),
-    ],
-)
-def test_a_copy_hosts_files_may_be_older_than_an_unreadable_bucket(fields, at, expected):
-    bucket = Source(name="bucket", is_maintained=True, is_remote=True)
-    sources = [bucket, Source(name="b", snapshots=[DUMP], **{"is_maintained": True} | fields)]
-    goal = Goal(service="shop", at=at)
-    assert (
-        restore_choice.may_be_outdated(
-            sources, goal, restore_choice.choose(sources, goal), ["bucket"]
-        )
-        is expected
-    )
 
 
 def test_a_base_backup_and_its_log_must_be_in_the_same_source():

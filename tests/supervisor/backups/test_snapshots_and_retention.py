@@ -18,9 +18,7 @@ from supervisor.backups.retention import (
     is_maintenance_due,
 )
 from supervisor.backups.snapshots import (
-    ListedBackup,
     Snapshot,
-    describe_backup,
     has_competing_writers,
     omit_interim,
     sort_snapshots,
@@ -174,16 +172,6 @@ def test_the_last_backup_of_a_replaced_generation_is_kept_for_a_week(days_ago, i
     replaced = Snapshot(id="old", at=NOW - days_ago * DAY_S, needs_log=True, is_scheduled=True)
     current = [Snapshot(id=str(number), at=NOW, generation=1) for number in range(5)]
     assert choose_expired([replaced, *current], NOW) == ([] if is_kept else [replaced])
-
-
-def test_a_listing_has_what_is_known_about_a_backup() -> None:
-    fields = {"id": "a", "at": 1, "generation": 7, "needs_log": True, "stored_id": "b"}
-    copied, plain = Snapshot(writer="h1@5", is_complete=False, **fields), Snapshot(id="c", at=2)
-    assert describe_backup(copied, {"a": True}) == ListedBackup(
-        host="h1", complete=False, test_passed=True, **fields
-    )
-    assert describe_backup(plain, {}) == ListedBackup(id="c", at=2, host=None, complete=True)
-    assert (copied.restic_id, plain.restic_id) == ("b", "c")
 
 
 @pytest.mark.parametrize(

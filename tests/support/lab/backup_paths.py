@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from stead.cli.project.engine import uses_fleet_engine
-
 
 def name_key_file(project: str = "greeter") -> str:
     """Return the path of a project's backup key, below a laptop's home."""
@@ -12,13 +10,9 @@ def name_key_file(project: str = "greeter") -> str:
 
 def name_repository(server: str = "") -> str:
     """Return the repository with the application's or a server's backups, below a location."""
-    if not uses_fleet_engine():
-        return "greeter"
     return f"greeter.project/greeter-{server}" if server else "greeter.project/greeter"
 
 
 def locate_private_dir(server: str = "") -> str:
     """Return a host's directory with the key and the state of those backups."""
-    if not uses_fleet_engine():
-        return "/hab/projects/greeter"
     return f"/hab/service-data/greeter-{server}" if server else "/hab/service-data/greeter"

@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import re
 
-from stead.cli.project.engine import uses_fleet_engine
 from supervisor.base import clock
 from tests.support.lab.backup_paths import locate_private_dir
 from tests.support.lab.deployments import DOMAIN, FAST_ROLLOUT, kill_command, read_until
@@ -20,8 +19,8 @@ from tests.support.waiting import DEADLINE_S, until
 
 UPLOADS_DIR = "/hab/svc/greeter/data/uploads"
 # `stead restore` prints these messages. Until the second, an interruption changes no data.
-BEFORE_COMMIT = "plan for the project" if uses_fleet_engine() else "restoring the settings"
-AFTER_COMMIT = "published revision" if uses_fleet_engine() else "the data is restored"
+BEFORE_COMMIT = "plan for the project"
+AFTER_COMMIT = "published revision"
 POSTGRESQL = (
     "stead svc exec --plain greeter-postgresql env -C data/pgdata PGHOST=/proc/self/cwd "
     "PGUSER=postgres"

@@ -14,14 +14,12 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
-from stead.cli.project.engine import ENGINE_VARIABLE
 from supervisor.base import clock
 from tests.support import forked
 from tests.support.lab.lab import Lab
 from tests.support.lab.server_builds import build_servers
-from tests.support.paths import PROJECT
 
-APPLICATIONS = PROJECT / "tests/stead/project/applications"
+APPLICATIONS = Path(__file__).with_name("applications")
 VISITING_DIR = Path(__file__).with_name("visiting")
 # A Git worktree that shares the main checkout's environment selects its own code with this.
 SOURCE_PATH = list(filter(None, [os.environ.get("PYTHONPATH")]))
@@ -48,7 +46,7 @@ class Laptop:
         inherited_env = {
             name: value
             for name, value in os.environ.items()
-            if name == ENGINE_VARIABLE or not name.startswith(("STEAD_", "HAB_", "GIT_"))
+            if not name.startswith(("STEAD_", "HAB_", "GIT_"))
         }
         git_env = {
             f"GIT_{role}_{part}": person

@@ -28,7 +28,6 @@ SOURCES = (
     "supervisor/backups/log_catalog.py",
     "supervisor/backups/*retention.py",
     "supervisor/backups/newest_backup.py",
-    "stead/project/backups/lineage.py",
     "supervisor/backups/restore_choice.py",
 )
 
@@ -50,7 +49,6 @@ TESTS = (
     "tests/depot/test_channel_state.py",
     "tests/depot/client/signed_channels",
     "tests/supervisor/ring/lock",
-    "tests/stead/project/backups",
     *(
         f"tests/supervisor/backups/test_{name}.py"
         for name in ("snapshots_and_retention", "log_catalog", "restore_choice")

@@ -1,4 +1,4 @@
-"""An in-memory fake of a ring (a cluster of three hosts) for unit tests of deployment steps."""
+"""An in-memory fake of a ring (a cluster of three hosts) for unit tests of its tunnels."""
 
 from __future__ import annotations
 
@@ -9,70 +9,34 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from stead.files import variables
-from stead.files.project_file import Project
-from stead.hosts.login import Login
+from stead.hosts.host import HostConnection
 from stead.hosts.operations import ListVersions, ReadFile
 from stead.hosts.plan_files import flatten
-from stead.hosts.program_services import TUNNEL_PACKAGE
-from stead.project.agent_protocol import operations
-from stead.project.agent_protocol.replies import Inventory
-from stead.project.hosts import Host, Hosts
-from stead.project.snapshot import Snapshots
 from steadlib.errors import ServiceError
 from supervisor.features.private_network.rules import Link, TunnelStatus, read_private_network
-from supervisor.fleet.core.project_record import Member, Record
 from supervisor.gossip.keys.identity import MemberKey
 from supervisor.model.messages import config, service
-from supervisor.model.messages.lock import GetLock, LockStatus
 from supervisor.model.messages.service_status import GetStatus, ServiceRow
 from supervisor.model.private_network import NETWORK_GROUP, NETWORK_SERVICE, PrivateNetwork
-from supervisor.model.secrets import sealed
-
-PASSWORD = "password"
 
 
 class FakeRing:
     """The state that all hosts share. `configs` holds each group's values by dotted key."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory, self.record = directory, Record()
+        self.directory = directory
         self.configs = defaultdict[str, dict[str, Any]](dict)
-        self.secrets: dict[str, str] = {}
-        self.lock: LockStatus | None = None
         self.hosts = [FakeHost(self, number) for number in (1, 2, 3)]
 
     def read_config(self, group: str) -> dict[str, Any]:
         return variables.unflatten(self.configs[group])
 
-    def connect(self, project: Project, configured: list[FakeHost]) -> Hosts:
-        """Return the `Hosts` for a new command.
 
-        Known hosts that are not in `configured` are marked as leaving the project.
-        """
-        logins = tuple(Login.parse(host.label) for host in configured)
-        hosts = Hosts(replace(project, hosts=logins), self.directory, assume_yes=True)
-        hosts.configured, hosts.project_record = list(configured), self.record
-        hosts.leaving = [
-            host for host in self.hosts if host.id in self.record.hosts and host not in configured
-        ]
-        for host in self.hosts:
-            host.tunnel_ip, host.uses_tunnel = "", False
-            host.refresh_services()
-        return hosts
-
-    def join(self, hosts: Hosts) -> None:
-        """Add the connected hosts to the project's record."""
-        members = {h.id: Member(login=h.label, member_id=h.member_id) for h in hosts.connected}
-        hosts.update_record(hosts=members, data_host=self.record.data_host or hosts.data_host.id)
-
-
-class FakeHost(Host):
+class FakeHost(HostConnection):
     """A host whose services are ready at once. `links` replaces the results of its probes."""
 
-    snapshots = Snapshots()
     _ssh = None
 
     def __init__(self, ring: FakeRing, number: int) -> None:
@@ -115,8 +79,6 @@ class FakeHost(Host):
         match request:
             case GetStatus():
                 return [self.describe_service(name) for name in self.loaded]
-            case GetLock():
-                return self.ring.lock
             case service.LoadService():
                 name = request.options.name or request.ident.partition("/")[2]
                 self.loaded[name] = request.ident
@@ -132,41 +94,17 @@ class FakeHost(Host):
                 prefixes = tuple(f"{key}." for key in request.unset)
                 for key in [key for key in values if f"{key}.".startswith(prefixes)]:
                     del values[key]
-            case config.ChangeSecretReaders():
-                return config.SecretReaders(request.group, [], [], "")
-            case config.GetSecretRecipients():
-                readers = [self.key.public_key.hex()]
-                return config.SecretRecipients(readers=readers, hosts=[], revision=0)
-            case config.ApplySecret():
-                group, key = request.group, request.key
-                secret = sealed.parse(request.body)
-                self.ring.secrets[key] = sealed.unseal(secret, group, key, self.key)
-                self.ring.configs[group][key] = {"secret": f"ring:{group}/{key}"}
             case _:
                 raise NotImplementedError(request)
         return None
 
     def call(self, operation: Any, **options: Any) -> Any:
         match operation:
-            case operations.ReadConfig():
-                return self.ring.read_config(operation.group)
-            case operations.GetInventory():
-                return Inventory(
-                    installed=[f"{TUNNEL_PACKAGE}/1/20260101000000"], packages=[], keys=[]
-                )
             case ReadFile():
                 links = self.probe() if self.links is None else self.links
                 options["sink"](msgspec.json.encode(TunnelStatus(self.id, links=links)))
             case ListVersions():
                 return {}
-            case operations.SaveRecord():
-                self.ring.record = Record.from_wire(operation.value)
-            case operations.GetDatabasePassword():
-                return PASSWORD
-            case operations.CompareSecrets():
-                return [key for key, _ in operation.values.items() & self.ring.secrets.items()]
-            case operations.LoadNeeds():
-                pass  # The tests load the servers that a plan binds.
             case _:
                 raise NotImplementedError(operation)
         return None

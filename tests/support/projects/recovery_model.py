@@ -16,9 +16,6 @@ from msgspec.structs import replace
 
 from stead.hosts import backup_copy, restore_time
 from stead.hosts.backup_copy import Contents, CopyAction
-from stead.project.backups import lineage
-from stead.project.backups.cutover_rules import Journal, Outcome, decide_as_coordinator
-from stead.project.backups.lineage import LastDeployment, RestoreAction
 from steadlib.errors import ConflictError, NotFoundError, ServiceError, SteadError, UnavailableError
 from supervisor.backups import restore_choice
 from supervisor.backups.retention import choose_expired, find_last_passed
@@ -33,6 +30,8 @@ from supervisor.fleet.core.project_record import (
 from supervisor.model.backups import generations
 from supervisor.model.backups.backup_state import DAY_S, BackupState
 from supervisor.model.backups.moments import LATEST
+from tests.support.projects import fallbacks, lineage
+from tests.support.projects.lineage import LastDeployment, RestoreAction
 
 HOSTS = ("a", "b", "c")
 RELEASE = "shop/shop/1/1"
@@ -351,19 +350,19 @@ class RecoveryModel:
         best = chosen = self.choose(sources, goal, target)
         intact = sources
         while repositories[chosen.source.name].damage:
-            intact = restore_choice.exclude(intact, chosen, is_log=False)
+            intact = fallbacks.exclude(intact, chosen, is_log=False)
             try:
                 chosen = restore_choice.choose(intact, goal)
             except ConflictError as error:
                 raise ServiceError(best.backup.id, "cannot be restored") from error
-            if restore_choice.measure_loss(best, chosen) > restore_choice.FALLBACK_LOSS_MAX_S:
+            if fallbacks.measure_loss(best, chosen) > fallbacks.FALLBACK_LOSS_MAX_S:
                 raise ServiceError(best.backup.id, "cannot be restored")
         current_ring = [name for name in record.hosts if self.hosts[name].is_on]
         if target.name not in record.hosts and target.record.hosts and current_ring:
             target.is_serving = target.has_job = False
             target.record = record
         record = self.join(record, target.name)
-        if self.decide_cutover(chosen.backup, step) is Outcome.ROLLED_BACK:
+        if step.interruption == "before":
             return False
         record = self.commit(record, target, chosen, goal, sources, unreachable)
         if step.interruption != "unseen":
@@ -480,22 +479,6 @@ class RecoveryModel:
         )
         if has_backups or snapshot.id != self.bases.get(epoch):
             assert (epoch, snapshot.id) == max(available), "the default is an outdated backup"
-
-    def decide_cutover(self, snapshot: Snapshot, step: Step) -> Outcome:
-        journal = Journal(
-            id="cutover",
-            by="ann",
-            coordinator=step.host,
-            is_coordinator=True,
-            load=[],
-            services=[],
-            groups={},
-            record={},
-            restore=Restore(id="cutover", backup=snapshot.id, release=RELEASE),
-            is_exchanged=True,
-        )
-        ready_release = "" if step.interruption == "before" else RELEASE
-        return decide_as_coordinator(journal, None, ready_release=ready_release)
 
     def commit(
         self,

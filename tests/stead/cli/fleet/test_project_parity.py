@@ -10,23 +10,19 @@ from pathlib import Path
 import click
 import pytest
 
-from hart.ident import Ident
 from hart.toml import dumps
 from stead.cli.fleet.export import export_service, export_settings
-from stead.cli.fleet.from_project import adapt_document, choose_role, refuse_dropped_passwords
+from stead.cli.fleet.from_project import adapt_document, refuse_dropped_passwords
 from stead.cli.fleet_commands import CommandLine
-from stead.cli.fleet_init import choose_settings
 from stead.cli.fleet_selection import run_for_fleet
 from stead.cli.index import VERBS, load
 from stead.files.fleet_file import parse_fleet_file
 from stead.files.project_file import ENVIRONMENT_KEYS, parse
+from stead.files.project_translation import Circumstances, translate
+from stead.plan.declaration import declare_as_written
+from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
-from stead.project.agent_protocol.replies import Package
-from stead.project.desired_state import build_config_changes, build_spec, list_needed_services
-from stead.project.hosts import Hosts
 from steadlib.errors import ConflictError, ErrorCode
-from supervisor.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
-from supervisor.model.spec.spec import ServiceSpec
 
 BASE = {"name": "shop", "hosts": ["me@web1", "me@web2"], "domains": ["shop.test", "www.shop.test"]}
 OPERATOR = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ann"
@@ -37,27 +33,22 @@ CA = "-----BEGIN CERTIFICATE-----"
 def convert(settings, environment="production"):
     """Return the file that `stead fleet init` writes for a project that runs as it is declared."""
     project = parse(dumps(BASE | settings), environment)
-    hosts, package = Hosts(project, Path()), Package(exports={"port": "port"})
-    specs = [build_spec(project, isolate=hosts.is_isolated)]
-    specs += [
-        ServiceSpec(ident=Ident(project.name, kind), instance=f"{project.service}-{kind}")
-        for kind in list_needed_services(project, package)
-    ]
-    services = {
-        spec.name: DeclaredService(spec.render(), (choose_role(project, spec.name),))
-        for spec in specs
-    }
-    roles = sorted({role for service in services.values() for role in service.roles})
-    declared_hosts = {str(login): DeclaredHost(tuple(roles)) for login in project.hosts}
-    declaration = Declaration(services=services, hosts=declared_hosts)
+    circumstances = Circumstances(is_isolated=project.isolate is not False)
+    translation = translate(project, Path(), circumstances)
+    declaration = declare_as_written(translation, RingState.build_empty("stead"), HostSetup())
+    specs = [service.parse() for service in declaration.services.values()]
+    roles = sorted({role for service in declaration.services.values() for role in service.roles})
     state = RingState.build_empty(project.service)
     document = {
         "fleet": export_settings(declaration, state),
         "hosts": {str(login): roles for login in project.hosts},
         "service": {spec.name: export_service(spec, declaration, state) for spec in specs},
-        "config": {project.group: build_config_changes(project, package, {}, ())},
+        "config": {},
     }
-    text = dumps(adapt_document(document, project, choose_settings(hosts)))
+    protection = {"isolate": circumstances.is_isolated}
+    if project.private_network is not None:
+        protection["private-network"] = project.private_network
+    text = dumps(adapt_document(document, project, protection))
     return parse_fleet_file(tomllib.loads(text), "fleet.toml")
 
 
@@ -76,7 +67,7 @@ KEYS = {
     "hosts": (["me@web3"], attrgetter("ssh_hosts"), ["me@web3"]),
     "domains": (["a.test"], attrgetter("domains"), ["a.test"]),
     "canonical-domain": ("shop.test", of_service("site.canonical_domain"), "shop.test"),
-    "run-on": ({"worker": ["me@web2"]}, of_service("spec.placement"), {"worker": ("web2",)}),
+    "run-on": ({"worker": ["me@web2"]}, of_service("spec.placement"), {"worker": ("me@web2",)}),
     "addresses": ({"web1": "10.0.0.1"}, attrgetter("addresses"), {"web1": "10.0.0.1"}),
     "aws-role": (ROLE, of_service("spec.aws_role"), ROLE),
     "memory": ("1GiB", of_service("spec.limits"), {"memory": 2**30}),
@@ -105,7 +96,7 @@ KEYS = {
     "isolate": (False, attrgetter("isolate"), False),
     "publish": (["10.0.0.0/8"], lambda fleet: len(fleet.services["shop"].spec.publish), 1),
 }
-# A converted server keeps its running release, which has these. A new one gets them from its plan.
+# A server gets these from its plan.
 SERVER_KEYS = {
     "postgresql-version": (17, "postgresql@17"),
     "postgresql-extensions": (["vector"], "postgresql+vector"),
@@ -123,10 +114,9 @@ def test_a_converted_key_has_its_effect(key):
 
 
 @pytest.mark.parametrize("key", SERVER_KEYS)
-def test_a_server_keeps_its_package_and_has_a_plan_for_the_same_variant(key):
+def test_a_server_has_a_plan_for_the_same_variant(key):
     value, plan = SERVER_KEYS[key]
     settings = {"database": "postgresql", key: value}
-    assert str(convert(settings).services["shop-postgresql"].spec.ident) == "shop/postgresql"
     fleet = parse_service(f'plan = "{plan}"')
     assert (
         fleet.plans["db"].text == parse(dumps(BASE | settings), "production").postgresql.plan_name
@@ -213,7 +203,7 @@ def test_a_command_and_its_options_reach_a_fleet(command, tmp_path, monkeypatch)
         if words == FILE:
             continue
         line = route(words, tmp_path, monkeypatch)
-        assert not VERBS[line.path]["target"].startswith("stead.project."), words
+        assert not VERBS[line.path]["target"].startswith("stead.cli.project."), words
         accepted = {*list_options(line.path), *(["--env"] if "scope" in VERBS[line.path] else [])}
         assert {word for word in words.split() if word.startswith("--")} <= accepted, words
 

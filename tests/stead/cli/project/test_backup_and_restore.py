@@ -15,13 +15,13 @@ from stead.apply.main_flow import apply_to_target
 from stead.apply.packages.build_machines import BuildMachines
 from stead.apply.ring import Ring
 from stead.apply.target import Target
-from stead.cli.project import backup, deploying, restoring
+from stead.cli.project import deploying, restoring
 from stead.cli.project.data_at_risk import list_losses
+from stead.cli.project.result import Result
 from stead.files.fleet_file import parse_fleet_file
 from stead.hosts import local_backup_keys, local_state
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
-from stead.project.up import Result
 from steadlib.errors import UnavailableError
 from supervisor.base import clock
 from supervisor.fleet.messages import GetFleet
@@ -118,7 +118,6 @@ def project(shop, monkeypatch, tmp_path):
         with redirect_stdout(sys.stderr):
             return project.deploy(*arguments, **options)
 
-    monkeypatch.setattr(backup, "uses_fleet_engine", lambda: True)
     monkeypatch.setattr(deploying, "deploy", deploy_quietly)
     monkeypatch.setattr(local_backup_keys, "get_state_dir", lambda: tmp_path / "state")
     monkeypatch.setattr(local_state, "get_state_dir", lambda: tmp_path / "state")

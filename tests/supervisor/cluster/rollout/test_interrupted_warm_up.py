@@ -12,19 +12,22 @@ from pathlib import Path
 import pytest
 
 from hart.root import Root
-from stead.files.project_file import Project
-from stead.project import desired_state, stored_options
 from supervisor.base import clock
-from supervisor.model.spec.update_policy import DEFAULT_POLICY
 from supervisor.service.zero_downtime import memory
-from tests.support.project_options import build_options
 from tests.support.supervisor.overlap_service import WEB, WEB_2, get_serving_release
 from tests.support.supervisor.real_supervisor import install_package
 from tests.support.supervisor.simulated_programs import RUNS_FOREVER, Program, fails
 from tests.support.supervisor.simulated_supervisor import SimulatedSupervisor, simulated
 
 pytestmark = pytest.mark.slow
-PROJECT = Project(name="web", domains=("shop.example.org",), health_check_period="100s")
+# These are the settings of a project with a domain and `healthy-for = "100s"`.
+LOAD_OPTIONS = (
+    "--strategy=rolling",
+    "--min-healthy-time=100s",
+    "--warm-up=70",
+    "--traffic-check=errors",
+)
+ROLLOUT_OPTIONS = ("--max-unavailable=1", "--min-healthy-time=100s", "--count-warm-up")
 PLAN = {"service.toml": "overlap = true\n[health]\nexec = 'true'\ninterval_s = 300\n"}
 
 
@@ -33,34 +36,22 @@ def host(tmp_path: Path) -> Iterator[SimulatedSupervisor]:
     root = Root(tmp_path)
     install_package(root, WEB, metafiles=PLAN)
     with simulated(root, in_ring=True) as host:
-        assert (
-            host.stead(
-                "svc", "load", "t/web", *stored_options.format_options(build_options(PROJECT))
-            ).returncode
-            == 0
-        )
+        assert host.stead("svc", "load", "t/web", *LOAD_OPTIONS).returncode == 0
         host.wait(30)
         install_package(root, WEB_2, metafiles=PLAN)
         yield host
 
 
 def deploy(host: SimulatedSupervisor) -> None:
-    """Deploy the second release. `[True]` describes one host that can run both instances."""
+    """Deploy the second release to a host that can run both instances."""
     command = host.stead(
         "rollout",
         "start",
         "web.default",
         f"--release={WEB_2}",
-        *format_options(desired_state.choose_rollout_options(PROJECT, [True])),
+        *ROLLOUT_OPTIONS,
     )
     assert command.returncode == 0, command.stderr
-
-
-def format_options(values: dict[str, object]) -> list[str]:
-    return [
-        f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}")
-        for name, value in values.items()
-    ]
 
 
 def await_result(host: SimulatedSupervisor) -> str:
@@ -151,7 +142,7 @@ def test_reboot_during_a_warm_up_starts_the_previous_configuration(
         "web.default",
         "word=second",
         "--no-wait",
-        *format_options(desired_state.choose_rollout_options(PROJECT, [True])),
+        *ROLLOUT_OPTIONS,
     )
     host.wait(8)
     host.cut_power()
@@ -196,8 +187,7 @@ def test_extending_the_deadlines_restarts_nothing(host: SimulatedSupervisor) -> 
         return json.loads(host.stead("svc", "status", "web", "--json").stdout)[0]["pid"]
 
     pid = read_pid()
-    options = build_options(Project(name="web", health_check_period="4m"))
-    deadlines = format_options(desired_state.choose_deadlines(DEFAULT_POLICY, options, options))
+    deadlines = ("--deadline=528s", "--progress-deadline=1056s")
     assert host.stead("svc", "load", "t/web", "--name=web", "--force", *deadlines).returncode == 0
     host.wait(200)
     assert read_pid() == pid

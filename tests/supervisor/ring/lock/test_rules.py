@@ -8,9 +8,6 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
-from stead.hosts.operations import Forward, GetBuild, Lock
-from stead.project.agent_protocol import operations
-from stead.project.signing import may_sign
 from steadlib.errors import DeniedError, FormatError
 from supervisor.api.commands import table
 from supervisor.api.commands.handlers import HANDLERS
@@ -147,22 +144,3 @@ def test_scopes_cover_only_existing_commands_that_are_not_read_only():
     commands = scopes.GROUP_SCOPES.keys() | scopes.RING_SCOPES.keys()
     assert commands <= HANDLERS.keys()
     assert "view" not in map(table.list_required_roles().get, commands)
-
-
-def test_a_projects_host_gets_signatures_only_for_the_running_operation():
-    """A host asks the operator's client to sign requests during an operation on project "shop"."""
-    request = {"command": "config apply", "group": "shop.default", "body": b"a = 1"}
-    # A forwarded command is signed only as it was sent, apart from its author (`by`).
-    sent = Forward("config apply", {"group": "shop.default", "body": b"a = 1"})
-    assert may_sign("shop", sent, {**request, "by": "root"})
-    assert not may_sign("shop", sent, {**request, "body": b"a = 2"})
-    # These operations need no signature, except that a lock may finish an interrupted restore.
-    assert not may_sign("shop", GetBuild(), request)
-    assert not may_sign("shop", Lock("ann"), request)
-    assert may_sign("shop", Lock("ann"), request, is_restore=True)
-    # A project-wide operation may change only the project's own groups.
-    project_operation = operations.WithdrawOutcome("id")
-    assert may_sign("shop", project_operation, request)
-    assert not may_sign("shop", project_operation, {**request, "group": "bank.default"})
-    assert not may_sign("shop", project_operation, {**request, "group": "shop"})
-    assert not may_sign("shop", project_operation, {"command": "ring expel", "member": "web1"})

@@ -1,17 +1,12 @@
 """A database keeps its major version and collation library when a newer server is installed."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from hart.ident import Ident
 from hart.installed.tree import InstalledTree
 from hart.root import Root
-from stead.project.steps.backing_services import switch_release
-from steadlib.errors import ServiceError
 from supervisor.service.data.database_releases import find_release_for_data
 from tests.support.supervisor.real_supervisor import install_package
-from tests.support.supervisor.simulated_programs import Program
 from tests.support.supervisor.simulated_supervisor import simulated
 
 RELEASE = "20260101000000"
@@ -101,33 +96,6 @@ def test_svc_commands_keep_a_database_on_its_version_when_a_newer_one_is_loaded(
                 assert host.stead("svc", *command.split()).returncode == 0
             assert host.service_status("db")["release"] == old
         assert host.service_status("staging")["release"] == new
-
-
-def test_switch_release_starts_the_given_release_and_reverts_a_broken_one(tmp_path):
-    root = Root(tmp_path)
-    old, new, broken, _ = (install(root, "mariadb", v) for v in ("10.1", "10.2", "10.3", "11"))
-    (root.package(Ident.parse(broken)) / "hooks/init").write_text("#!/bin/sh\n")
-    with simulated(root) as supervisor:
-        supervisor.send_command("load", ident=old, wait_s=60)
-        host = SimpleNamespace(
-            services={"mariadb": SimpleNamespace(release=old)},
-            send=lambda request: supervisor.send_command(
-                "load",
-                **{
-                    key: getattr(request, key)
-                    for key in ("ident", "force", "has_options", "wait_s")
-                },
-            ),
-        )
-        # Only the broken release has an init hook.
-        supervisor.stub_hook("mariadb", "init", Program(code=1))
-        with pytest.raises(ServiceError):
-            switch_release(host, "mariadb", broken)
-        assert supervisor.service_status("mariadb")["release"] == old
-        assert supervisor.stead("svc", "stop", "mariadb").returncode == 0  # As in a cutover.
-        switch_release(host, "mariadb", new)
-        row = supervisor.service_status("mariadb")
-        assert (row["release"], row["ident"], row["state"]) == (new, "me/mariadb", "ready")
 
 
 def test_cleanup_keeps_releases_needed_by_the_data_of_an_unloaded_database(tmp_path):

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from stead.apply.ring import Ring
-from stead.cli.project import connecting, releases, setting_variables, settings
+from stead.cli.project import connecting, setting_variables
 from stead.cli.project.variable_store import VariableStore
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.fleet import TIMESTAMP, simulated_fleet
@@ -78,8 +78,6 @@ def shop(tmp_path, monkeypatch):
     directory.mkdir()
     (directory / "stead.toml").write_text('name = "shop"\nhosts = ["root@h1", "root@h2"]\n')
     monkeypatch.chdir(directory)
-    for module in (releases, settings):
-        monkeypatch.setattr(module, "uses_fleet_engine", lambda: True)
     monkeypatch.setattr(connecting, "open_ring", _open_ring)
     monkeypatch.setattr(setting_variables, "set_up_hosts", _set_up_hosts)
     with simulated_fleet(tmp_path) as fleet, serving_sites(fleet), assuming_isolation():

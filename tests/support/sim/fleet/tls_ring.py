@@ -11,8 +11,10 @@ from steadlib.messages import from_plain
 from supervisor.base import clock
 from supervisor.certificates.certificate_watch import check_certificates
 from supervisor.certificates.core.order_messages import OrderEvent
+from supervisor.certificates.pem import new_key
 from supervisor.model.reverse_proxy import PROXY_GROUP
 from supervisor.model.secrets import sealed
+from tests.support.certificates.self_signed import certificate_for
 
 CA = "https://ca.test/directory"
 TOKEN = "abcdefghijklmnopqrstuvwxyz"
@@ -32,9 +34,10 @@ class Ring:
             events = [{"renewal": {"at": 0, "retry_s": 0}}]
         else:
             self.orders.append((asyncio.get_running_loop().machine.name, request.name))
+            key = new_key()
             certificate = {
-                "chain": f"chain {len(self.orders)}",
-                "key": f"key {len(self.orders)}",
+                "chain": certificate_for(request.name, key=key).decode(),
+                "key": key.decode(),
                 "begins": clock.wall(),
                 "ends": clock.wall() + self.lifetime_s,
                 "issuer": request.directory,

@@ -1,1 +1,0 @@
-"""The service that copies a project's backups to a second host and archives PostgreSQL's log."""

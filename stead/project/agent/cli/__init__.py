@@ -1,1 +1,0 @@
-"""Commands that run on a host and know the files of projects."""

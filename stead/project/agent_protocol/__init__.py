@@ -1,1 +1,0 @@
-"""The wire format, requests and replies that a project command and its agents exchange."""

@@ -1,1 +1,0 @@
-"""Obtain the host bundle, and the programs that only some projects need."""

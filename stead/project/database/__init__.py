@@ -1,1 +1,0 @@
-"""Upgrades of a project's PostgreSQL."""

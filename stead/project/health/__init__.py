@@ -1,1 +1,0 @@
-"""The checks that the commands make of a project."""

@@ -1,1 +1,0 @@
-"""The choices of `stead restore`: its moment, its sources and its releases."""
