@@ -63,7 +63,7 @@ def test_installer_rejects_modified_archive_and_changed_signing_key(
 def create_debian_laptop(system: Path, directory: Path, shared: Path) -> list[str]:
     """Copy a Debian system, and return a command that runs a program in the copy.
 
-    It sees the directory `shared`, and reaches the package index as this machine does.
+    It sees the directory `shared`, and reaches the package indexes as this machine does.
     """
     root = directory / "root"
     subprocess.run(["cp", "-a", system, root], check=True)
@@ -82,6 +82,8 @@ def create_debian_laptop(system: Path, directory: Path, shared: Path) -> list[st
     settings = [
         "/etc/resolv.conf",
         "/etc/hosts",
+        "/etc/apt",
+        "/var/lib/apt/lists",
         "/etc/pip.conf",
         "/etc/ssl/certs",
         os.environ.get("PIP_CERT", ""),
