@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -20,7 +20,7 @@ from builder.conda.lock import get_lock_path
 from builder.execution.process import Log, interruptible
 from builder.execution.reporter import Reporter
 from builder.image import arguments, transfer
-from builder.image.engine import is_disabled
+from builder.image.engine import ENGINES, PROBE_TIMEOUT_S, find_engine, is_disabled
 from builder.image.layer_cache import CACHE_DIR, LayerCache, lock_layer_cache
 from builder.image.layout import open_image
 from builder.image.obtain import (
@@ -42,11 +42,22 @@ from stead.hosts.build_source import BuildSource
 from stead.hosts.connection import Agent
 from stead.hosts.local_state import get_state_dir
 from stead.hosts.operations import HasImage, OfferImage, ProbeBuilder, WriteImage
+from stead.hosts.preflight import OUTPUT_PREFIX, parse_facts
+from stead.hosts.ssh import Ssh
 from steadlib.cli.console import say
 from steadlib.cli.live_line import show_still_running
 from steadlib.errors import BuildError, NotFoundError, SteadError, UnavailableError
 from steadlib.files import make_dirs, translate_os_errors
 from supervisor.base import clock
+
+# Prints the first of its arguments that is a working image builder. It runs without Stead.
+ENGINE_SCRIPT: Final = f"""
+for name; do
+    timeout {PROBE_TIMEOUT_S:.0f} "$name" info >/dev/null 2>&1 || continue
+    echo "{OUTPUT_PREFIX}engine $name"
+    break
+done
+"""
 
 
 def can_run_programs(target: Target) -> bool:
@@ -92,6 +103,25 @@ def hash_inputs(job: ImageJob) -> InputHashes:
             )
             stamps.append(state and state.stamp)
     return InputHashes(hash_value(inputs), hash_value(stamps))
+
+
+def check_engine(ssh: Ssh, project_dir: Path, target: Target, *, is_chosen: bool) -> None:
+    """Raise NotFoundError if neither this machine nor a new build host can build the Dockerfile.
+
+    Unless the plan or --image has chosen a Dockerfile, check whether a new plan would use one.
+    """
+    from builder.detect.image.generate import generate_image_plan  # This is slow to import.
+
+    try:
+        if not is_chosen:
+            generate_image_plan(project_dir, _create_context(project_dir, target, lambda _: None))
+        else:
+            find_engine(os.environ)
+    except NotFoundError as error:
+        if not error.data.get("no_engine"):
+            raise
+        if "engine" not in parse_facts(ssh.run(ENGINE_SCRIPT, *ENGINES, as_root=False)):
+            raise
 
 
 def _create_context(directory: Path, target: Target, report: Callable[[str], None]) -> FetchContext:

@@ -1,8 +1,8 @@
 """The log archive of a project, whose generation is in the project's record."""
 
 from stead.agent.project_records import load_record
-from stead.hosts.protocol import JOURNAL_FILE
 from supervisor.backups.log_archive.archive_host import ArchiveHost
+from supervisor.model.storage.project_paths import JOURNAL_FILE
 
 
 class ProjectArchiveHost(ArchiveHost):

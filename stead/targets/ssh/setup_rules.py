@@ -20,7 +20,7 @@ from steadlib.version_check import require_supported_version
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.private_network import NETWORK_SERVICE
 from supervisor.model.reverse_proxy import WEB_SERVER
-from supervisor.model.storage.project_paths import PROJECTS_DIR, RECORD_FILE
+from supervisor.model.storage.project_paths import JOURNAL_FILE, PROJECTS_DIR, RECORD_FILE
 
 RENEWAL_DAYS: Final = 1800  # This is just under half of the lifetime of the depot's certificate.
 PROBED_RELEASE: Final = "stead/probe/0/20000101000000"  # No depot has it.
@@ -42,7 +42,7 @@ tell depot "$(systemctl is-active {DEPOT_UNIT} 2>/dev/null)"
 tell depot_unit "$(systemctl cat {DEPOT_UNIT} 2>/dev/null | sed -n 2p | sed 's/^$/-/')"
 tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell depot_private "$(grep -l -e {PRIVATE_OPTION} {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
-tell restores "$(cd {PROJECTS_DIR} 2>/dev/null && {{ ls */cutover.json; grep -lE '"(unfinished_restore|restoring)": "[^"]' */{RECORD_FILE}; }} 2>/dev/null | cut -d/ -f1 | xargs)"
+tell restores "$(cd {PROJECTS_DIR} 2>/dev/null && {{ ls */{JOURNAL_FILE}; grep -lE '"(unfinished_restore|restoring)": "[^"]' */{RECORD_FILE}; }} 2>/dev/null | cut -d/ -f1 | xargs)"
 tell nft "$({preflight.FIND_NFT_SCRIPT})"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """  # noqa: E501

@@ -155,7 +155,8 @@ def test_two_environments_on_shared_hosts_convert_one_at_a_time(ann, old, lab):
     ):
         ann.run("up", "--env=staging", "--yes")
         assert read_pids(lab, hosts[0])["greeter"] == pids["greeter"]
-        old.run("status")  # Production is not converted yet.
+        old.run("up", code=Exit.CONFLICT)  # The hosts of production are upgraded too.
+        assert read_pids(lab, hosts[0])["greeter"] == pids["greeter"]
         ann.run("up", "--yes")
     assert set(responses) == set(staging_responses) == {"one fine"}
     converted = read_pids(lab, hosts[0])
