@@ -26,6 +26,7 @@ class LostHost(Struct, frozen=True, kw_only=True):
 
     name: str
     is_reinstalled: bool = False
+    is_reverted: bool = False  # Whether it runs as a new member, which is stopped as well.
     is_shared: bool = False
     replaced_secrets: Collection[str] = ()
     kept_secrets: Collection[str] = ()
@@ -34,6 +35,8 @@ class LostHost(Struct, frozen=True, kw_only=True):
         """Return the lines of the plan that the user confirms."""
         if self.is_reinstalled:
             line = "was reinstalled: set it up as a new host, and expel the former one"
+        elif self.is_reverted and not self.is_shared:
+            line = "has a new identity: expel both identities, and replace the ring key"
         elif self.is_shared:
             line = "is unreachable: continue without it; remove the host from DNS"
         else:

@@ -160,6 +160,21 @@ def without_peers(config: NetworkConfig, name: str, member_ids: Collection[str])
     return replace(config, hosts=hosts, networks=networks)
 
 
+def without_former_identities(
+    config: NetworkConfig, statuses: Statuses, absent_ids: Collection[str]
+) -> NetworkConfig:
+    """Remove the absent members whose key one of these hosts has, as after a disk snapshot."""
+    keys = {status.public_key for status in statuses.values()}
+    former_ids = [
+        member_id
+        for member_id, host in config.hosts.items()
+        if member_id in absent_ids and member_id not in statuses and host.public_key in keys
+    ]
+    for name in config.networks if former_ids else ():
+        config = without_peers(config, name, former_ids)
+    return config
+
+
 def diff_configs(old: NetworkConfig, new: NetworkConfig) -> tuple[dict[str, object], list[str]]:
     """Return the values to set and the keys to unset, so that concurrent changes are kept."""
     changes: dict[str, object] = {} if new.range == old.range else {"range": new.range}

@@ -106,11 +106,13 @@ def connect(
     members: Sequence[HostConnection],
     load: Callable[[HostConnection], None],
     stated: Collection[str] = (),
+    absent_ids: Collection[str] = (),
 ) -> Iterator[LinkTest]:
     """Start the tunnels with `load`, make the hosts peers of a network, and test all their links.
 
     The block judges the result. After an error, also in the block, the configuration is as before.
-    `stated` has the IDs of the hosts whose address the user has chosen.
+    `stated` has the IDs of the hosts whose address the user has chosen, and `absent_ids` those of
+    the peers that the ring does not reach.
     """
     current = original
     try:
@@ -124,6 +126,7 @@ def connect(
         is_in_use = statuses.keys() <= set(users)
         outdated = network_rules.list_failed_peers(statuses)
         attempt = network_rules.with_peers(original, name, statuses, outdated, stated)
+        attempt = network_rules.without_former_identities(attempt, statuses, absent_ids)
         if attempt != original or outdated or not is_in_use:
             say("testing the private network between all hosts")
         if not is_in_use or network_rules.with_peers(original, name, statuses) != original:

@@ -31,6 +31,7 @@ from supervisor.fleet.apply_wait import wait_for_revision
 from supervisor.fleet.claim_reading import list_claims
 from supervisor.fleet.core.document import FORMAT
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.core.unfinished_restore import read_unfinished_restore
 from supervisor.fleet.data import handlers  # noqa: F401 (This registers them.)
 from supervisor.fleet.data.keeper import DataKeeper
 from supervisor.fleet.data.written_stores import read_published_stores
@@ -61,6 +62,7 @@ def build_state(host: Host, owner: str, say: ProgressCallback = ignore) -> Fleet
         other_declarations=view.other_declarations,
         claims=list_claims(host) if has_projects else [],
         is_proxy_changing=owner != FLEET_FILE and is_proxy_changing(host),
+        unfinished_restore=read_unfinished_restore(host.records, owner),
     )
 
 

@@ -30,6 +30,7 @@ from supervisor.fleet.core.status_types import (
     Problem,
     RequirementRow,
 )
+from supervisor.fleet.core.unfinished_restore import UnfinishedRestore
 
 __all__ = [
     "AwaitFleet",
@@ -68,6 +69,7 @@ class FleetState(Struct, kw_only=True):
     other_declarations: list[Declaration] = []  # Those of the ring's other owners.
     claims: list[Claim] = []  # Those of all services, unless the fleet file is the only owner.
     is_proxy_changing: bool = False  # Whether an unfinished change of the fleet file has it.
+    unfinished_restore: UnfinishedRestore | None = None  # Only a project has one.
 
 
 class OwnerRequest[Reply](Request[Reply], kw_only=True):

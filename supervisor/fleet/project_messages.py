@@ -1,12 +1,13 @@
 """The requests that show a project's history, and change the project without its file.
 
-Each change is an ordinary revision of the project's declaration, for which AwaitFleet waits.
+Each `ProjectEdit` is an ordinary revision of the project's declaration, for which AwaitFleet waits.
 """
 
 from msgspec import Struct
 
 from supervisor.base.control.messages import OperatorRole
 from supervisor.fleet.core.project_history import Entry
+from supervisor.fleet.core.unfinished_restore import UnfinishedRestore
 from supervisor.fleet.messages import OwnerRequest
 
 
@@ -19,6 +20,13 @@ class ProjectHistory(Struct, kw_only=True):
 
 class GetProjectHistory(OwnerRequest[ProjectHistory], tag="project history"):
     required_role = OperatorRole.VIEW
+
+
+class RecordRestore(OwnerRequest[None], tag="project restore", kw_only=True):
+    """Record a restore that is about to begin, or with None that its command has finished."""
+
+    required_role = OperatorRole.ADMINISTER
+    restore: UnfinishedRestore | None = None
 
 
 class EditResult(Struct, kw_only=True):

@@ -17,6 +17,7 @@ from steadlib.errors import ConflictError
 from steadlib.listing import summarize_names
 from supervisor.api.commands.configuration.config import format_author
 from supervisor.api.commands.handlers import handler
+from supervisor.api.commands.services import admission
 from supervisor.api.host import Host
 from supervisor.api.waiter import wait_for_change
 from supervisor.base import clock
@@ -24,6 +25,7 @@ from supervisor.base.control.client import ProgressCallback
 from supervisor.cluster.rollout.freeze import describe_freeze
 from supervisor.fleet import publisher
 from supervisor.fleet.core.change import ChangeRestore
+from supervisor.fleet.core.owners import validate_owner
 from supervisor.fleet.core.restore_rules import has_returned
 from supervisor.fleet.data.handlers import require_backups
 from supervisor.fleet.data.keeper import DataKeeper
@@ -34,10 +36,12 @@ from supervisor.fleet.data.restore_watch import observe_service
 from supervisor.fleet.data.source_handlers import complete_source
 from supervisor.fleet.fleet_view import read_view
 from supervisor.fleet.messages import PublishFleet
+from supervisor.fleet.project_messages import RecordRestore
 from supervisor.fleet.revision_building import PausedRestore
 from supervisor.model.backups.tasks import RestorePoint, Stage
 from supervisor.model.backups.undo_ids import is_undo_id
 from supervisor.model.groups.change_outcome import ChangeOutcome, ChangeState
+from supervisor.model.lock.scopes import get_restore_key
 from supervisor.model.spec.windows import explain_closed_windows
 
 
@@ -53,6 +57,13 @@ def build_stage(host: Host, request: RestoreService) -> Stage:
         dry_run=request.dry_run,
         source=request.source and complete_source(host, request.source),
     )
+
+
+@handler()
+async def record_restore(host: Host, request: RecordRestore, say: ProgressCallback) -> None:
+    await admission.await_ring(host, say)
+    body = request.restore.encode() if request.restore is not None else None
+    await host.ring.put(get_restore_key(validate_owner(request.owner)), body, expect=None)
 
 
 @handler()

@@ -113,6 +113,12 @@ def back_up(checkout: ProjectDirectory, copy_to: Path | None, *, test: bool, as_
                 raise
             advice = error.next or f"fix the problem, then run: {project.format_command('backup')}"
             raise ServiceError("the backup", f"has failed: {error}", next=advice) from None
+    has_only_files = len(state.fleet.declaration.services) == 1 and not project.has_disposable_data
+    if has_only_files and not any(status.has_data for status in statuses):
+        say(
+            f"the backup has no application data, because /hab/svc/{project.service}/data was "
+            "empty; if the application stores files elsewhere, configure it to use that directory"
+        )
     location = format_location(state.fleet.declaration.backups.place)
     text = f"saved to {location}"
     if all(status.tested >= status.saved for status in statuses):

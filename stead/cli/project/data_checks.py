@@ -6,7 +6,7 @@ data of a server needs no refusal while a reachable host has it, because the dep
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from hart.runtime.local_files import SQLITE_FILE, describe_split, select_used_paths
 from stead.files.project_file import Project
@@ -87,6 +87,7 @@ def refuse_data_loss(
     connections: Connections,
     state: RingState,
     leaving: Mapping[str, str],
+    lost_entries: Collection[str],
     *,
     may_leave_data: bool,
 ) -> list[str]:
@@ -97,16 +98,16 @@ def refuse_data_loss(
     lines = []
     for entry, member_id in leaving.items():
         login = Login.parse(entry)
-        if entry in connections.failures:
+        if entry in lost_entries:
             names = list_sole_data(state, member_id, leaving.values())
             hosts = "".join(f" --host {host}" for host in project.hosts)
             remedy = f"restore it with {project.format_command('restore')}{hosts}; or"
         else:
             names = _list_files(project, connections, entry)
             remedy = f"copy what you need from /hab/svc/{project.service}/data, then"
-        if not names or (project.has_disposable_data and entry not in connections.failures):
+        if not names or (project.has_disposable_data and entry not in lost_entries):
             continue
-        is_accepted = project.allows_separate_data and entry not in connections.failures
+        is_accepted = project.allows_separate_data and entry not in lost_entries
         if not (may_leave_data or is_accepted):
             raise ConflictError(
                 str(login),

@@ -262,11 +262,6 @@ class DataRecovery:
         return choices
 
     def _read_backups(self, written: FleetFile) -> FleetWithBackups:
-        if self._wish.directory is not None and not is_on_hosts(written.backups.place):
-            cause = "requires a backup-to that is a directory, if only the data host is lost"
-            raise UsageError(
-                "--from", cause, next="omit --from, or remove backup-to for this restore"
-            )
         return BackupPreparation(
             self._ring,
             FleetWithBackups.start_from(written),

@@ -22,7 +22,7 @@ from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
-from stead.cli.project import last_deployment, unfinished_restore
+from stead.cli.project import last_deployment
 from stead.cli.project.checkout_checks import confirm_takeover, refuse_unversioned_sources
 from stead.cli.project.connecting import translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
@@ -52,6 +52,7 @@ from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
+from supervisor.fleet.project_messages import RecordRestore
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
 lazy from stead.cli.project.data_move import bring_combined_backups
 
@@ -147,16 +148,17 @@ def deploy(
         try:
             abandoned = change.lost_data if adjust is None else ()
             _apply(checkout, target, fleet, options, state, abandoned)
-        except SteadError:
+            checkout.save()
+            watch_first_starts(project, connections, target.ring, state)
+        except SteadError as error:
             _save_published_hosts(checkout, target, fleet, state)
+            change.finish_after_failure(error)
             raise
-        checkout.save()
-        watch_first_starts(project, connections, target.ring, state)
         deployed = target.ring.send(GetFleet())
         last_deployment.record(checkout, deployed)
         change.finish(state)
-        if adjust is None:
-            unfinished_restore.forget(checkout)
+        if adjust is None and deployed.unfinished_restore is not None:
+            target.ring.send(RecordRestore(restore=None))
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, deployed)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from stead.cli.project import unfinished_restore
 from stead.cli.project.host_reset import list_own_services, reset_host
 from stead.clones import get_deployer_name
 from stead.files.project_directory import ProjectDirectory
@@ -21,15 +20,39 @@ from stead.targets.ssh.connections import Connections
 from steadlib.errors import ServiceError, SteadError
 from steadlib.limits import FLEET_WAIT_S
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.project_history import list_states
 from supervisor.fleet.messages import AwaitFleet, FleetState
-from supervisor.fleet.project_messages import StopProject
+from supervisor.fleet.project_messages import GetProjectHistory, RecordRestore, StopProject
+
+
+def is_recovery_on_trial(connections: Connections, contact: str) -> bool:
+    """Return whether an interrupted recovery has begun the project, which has never worked."""
+    if not _has_begun_project(connections.read_fleet(contact)):
+        return False
+    history = connections.open_member(contact).send(
+        GetProjectHistory(owner=connections.fleet.owner)
+    )
+    states = list_states(history.entries)
+    return not states or (len(states) == 1 and history.is_changing)
+
+
+def _has_begun_project(state: FleetState) -> bool:
+    """Return whether an unfinished recovery has made the project's first revision."""
+    record = state.unfinished_restore
+    return record is not None and record.is_recovery and not record.revision
 
 
 @contextmanager
-def undoing_failure(checkout: ProjectDirectory, connections: Connections) -> Iterator[None]:
-    """Undo what the block does to the hosts, none of which has the project yet, if it fails."""
+def undoing_failure(
+    checkout: ProjectDirectory, connections: Connections, *, is_resumed: bool = False
+) -> Iterator[None]:
+    """Undo what the block does to the hosts if it fails.
+
+    None of them has the project yet, unless the block resumes an interrupted recovery.
+    """
     surveys = map_concurrently(connections.entries, connections.survey)
-    if any(checkout.project.service in survey.system.services for survey in surveys):
+    has_project = any(checkout.project.service in survey.system.services for survey in surveys)
+    if has_project and not is_resumed:
         yield  # The setup is going to start or convert the project.
         return
     were_unused = not any(survey.known_ring_keys or survey.is_standalone for survey in surveys)
@@ -43,7 +66,6 @@ def undoing_failure(checkout: ProjectDirectory, connections: Connections) -> Ite
             if _stop(checkout, connections, error, were_unused=were_unused):
                 checkout.revert()
                 earlier_hosts.record_hosts(connections.fleet, recorded_hosts)
-                unfinished_restore.forget(checkout)
                 error.cause += _describe_undo(checkout.project)
                 error.next = "fix the cause and repeat the command, or choose another backup"
         except SteadError as failure:
@@ -57,7 +79,7 @@ def _stop(
     """Stop what the restore has started, and return whether that includes the project."""
     project, state = checkout.project, connections.read_fleet(connections.contact)
     is_published = bool(state.revision)
-    if is_published and not _has_failed(checkout, connections, error):
+    if is_published and not _has_failed(project, connections, state, error):
         return False  # Repeating the command completes the restore.
     if (is_published or were_unused) and _has_own_ring(project, connections, state):
         map_concurrently(connections.entries, lambda key: reset_host(project, connections, key))
@@ -67,15 +89,17 @@ def _stop(
         request = StopProject(owner=owner, expected_revision=state.revision, author=author)
         revision = contact.send(request).revision
         contact.send(AwaitFleet(owner=owner, revision=revision, wait_s=FLEET_WAIT_S))
+        contact.send(RecordRestore(owner=owner, restore=None))
     return is_published
 
 
-def _has_failed(checkout: ProjectDirectory, connections: Connections, error: SteadError) -> bool:
+def _has_failed(
+    project: Project, connections: Connections, state: FleetState, error: SteadError
+) -> bool:
     """Return whether a recovery has made the first revision, and its application does not work."""
-    record = unfinished_restore.read(checkout)
-    if record is None or record.revision or not record.is_recovery:
+    if not (_has_begun_project(state) and isinstance(error, ServiceError)):
         return False
-    return isinstance(error, ServiceError) and not _is_working(checkout.project, connections)
+    return not _is_working(project, connections)
 
 
 def _is_working(project: Project, connections: Connections) -> bool:

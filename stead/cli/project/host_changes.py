@@ -21,7 +21,7 @@ from stead.cli.project import host_reset, last_deployment
 from stead.cli.project.checkout_checks import refuse_removed_hosts
 from stead.cli.project.connecting import find_ring_name
 from stead.cli.project.data_checks import refuse_reverted_data, refuse_split_data
-from stead.cli.project.failed_recovery import undoing_failure
+from stead.cli.project.failed_recovery import is_recovery_on_trial, undoing_failure
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
 from stead.cli.project.unstopped_hosts import look_for_hosts
@@ -92,6 +92,8 @@ class HostChange:
             if not contact and self._options.is_restore:
                 self._abandoned_entries = self._list_abandoned(earlier)
                 connections.enter_context(undoing_failure(self._checkout, connections))
+        elif self._options.is_restore and is_recovery_on_trial(connections, contact):
+            connections.enter_context(undoing_failure(self._checkout, connections, is_resumed=True))
         # An interrupted command may have left a host in the ring that only the saved file names.
         previous = {login.to_entry() for login in self._checkout.previous_hosts}
         connections.add_former_hosts(sorted(previous.difference(connections.entries)))
@@ -196,6 +198,16 @@ class HostChange:
             if self.departure is not None:
                 self._connections.release_hosts()  # Hosts are locked together, in their order.
                 self.departure.finish(self._connections)
+
+    def finish_after_failure(self, error: SteadError) -> None:
+        """Expel the lost hosts that a failed deployment has given up, or add to its `error`."""
+        if self.departure is None or not self.departure.lost:
+            return
+        try:
+            self._connections.release_hosts()
+            self.departure.expel_given_up(self._connections)
+        except SteadError as failure:
+            error.cause += f"\nthe lost hosts may still have the ring key: {failure}"
 
     def _confirm_outdated_hosts(self, state: RingState) -> None:
         """Refuse hosts that have missed a restore, unless the user chooses them on purpose."""

@@ -2,12 +2,15 @@
 
 A host *leaves* if the ring's declaration has it and stead.toml does not. It is *lost* if it cannot
 be reached, and *shared* if anything else uses it. An *entry* names a host, as in `root@web1`.
+
+A host whose disk was reverted to a snapshot joins the ring as a new member, its *successor*. The
+declared member is then lost, and the successor is stopped and expelled together with it.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -80,9 +83,10 @@ class Departure(Struct, frozen=True, kw_only=True):
     Attributes:
         entries: The hosts that the file has dropped.
         reachable: The hosts that can be stopped.
-        returned: Those of these that were lost and expelled earlier, and run again.
+        returned: Those of these that run with outdated data, after an expulsion or as successors.
         lost: The members that cannot, by member ID. These include former identities.
         lost_data: The services that must start without the data that a lost host has.
+        successor_ids: The members as which reverted hosts have joined again.
     """
 
     project: Project
@@ -94,11 +98,37 @@ class Departure(Struct, frozen=True, kw_only=True):
     removal: HostRemoval
     plan: tuple[str, ...] = ()
     lost_data: tuple[str, ...] = ()
+    successor_ids: frozenset[str] = frozenset()
 
     def list_unstopped(self) -> list[str]:
         """Return the entries of the lost hosts that are expelled."""
         names = {host.name for host in self.lost.values() if not host.is_shared}
-        return [entry for entry in self.entries if str(Login.parse(entry)) in names]
+        unreachable = (entry for entry in self.entries if entry not in self.reachable)
+        return [entry for entry in unreachable if str(Login.parse(entry)) in names]
+
+    def expel_given_up(self, connections: Connections) -> None:
+        """Expel the lost hosts that the ring no longer declares, although its change has failed.
+
+        A host stays a member while it has the only current data of a service.
+        """
+        state = connections.read_state(connections.contact)
+        if not state.fleet.declaration.list_member_ids().isdisjoint(self.lost):
+            return  # Nothing was published.
+        if any(list_sole_data(state, member_id, self.lost) for member_id in self.lost):
+            return
+        member_ids = self.lost.keys() | self.successor_ids
+        member_ids.intersection_update(self.removal.expelled_ids)
+        member_ids.difference_update(state.facts.expelled)
+        reverted = {host.name for host in self.lost.values() if host.is_reverted}
+        surveys = {
+            entry: survey
+            for entry, survey in self.removal.surveys.items()
+            if str(Login.parse(entry)) in reverted
+        }
+        removal = replace(
+            self.removal, surveys=surveys, shared=(), expelled_ids=tuple(sorted(member_ids))
+        )
+        removal.finish(connections, store_ring_key=None, purge=False)
 
     def finish(self, connections: Connections) -> None:
         """Clean, stop and expel the hosts, from which the deployment has unloaded the project."""
@@ -163,33 +193,41 @@ def plan_departure(
     if not member_ids and not stranded:
         return None
     connections.add_former_hosts(member_ids)
-
-    def identify(entry: str) -> None:
-        if connections.open_member(entry).member_id != member_ids[entry]:
-            raise ConflictError(entry, "is another host than the one that the project has used")
-
-    connections.try_each(identify, member_ids, is_quiet=True)
-    unreachable = {key: member_ids[key] for key in member_ids if key in connections.failures}
+    successors = _find_successors(connections, state, member_ids)
+    reachable = tuple(entry for entry in member_ids if entry not in connections.failures)
+    reverted = [entry for entry in reachable if entry in successors]
+    unreachable = {
+        entry: member_id
+        for entry, member_id in member_ids.items()
+        if entry in reverted or entry not in reachable
+    }
     _await_loss(connections, unreachable)
-    shared_ids = list_used_by_others(state, member_ids.values())
+    _await_loss(connections, {key: successors[key] for key in successors.keys() - reverted})
+    successor_ids = frozenset(successors.values())
+    shared_ids = list_used_by_others(state, {*member_ids.values(), *successor_ids})
+    shared_ids.update(successors[key] for key in successors if member_ids[key] in shared_ids)
     lost = stranded | {
-        member_id: LostHost(name=str(Login.parse(entry)), is_shared=member_id in shared_ids)
+        member_id: LostHost(
+            name=str(Login.parse(entry)),
+            is_shared=member_id in shared_ids,
+            is_reverted=entry in reverted,
+        )
         for entry, member_id in unreachable.items()
     }
-    reachable = tuple(entry for entry in member_ids if entry not in unreachable)
     removal = survey_removal(connections, reachable, state.fleet, shared_ids)
-    expelled = sorted(lost.keys() - shared_ids - set(state.facts.expelled))
+    expelled = (lost.keys() | successor_ids) - shared_ids - set(state.facts.expelled)
     departure = Departure(
         project=project,
         options=options,
         entries=tuple(leaving),
         reachable=reachable,
-        returned=tuple(returned),
+        returned=(*returned, *reverted),
         lost={key: _add_secrets(host, key, project, state) for key, host in lost.items()},
-        removal=replace(removal, expelled_ids=(*removal.expelled_ids, *expelled)),
+        removal=replace(removal, expelled_ids=tuple(sorted(expelled.union(removal.expelled_ids)))),
+        successor_ids=successor_ids,
     )
     losses = refuse_data_loss(
-        project, connections, state, leaving, may_leave_data=options.may_leave_data
+        project, connections, state, leaving, unreachable, may_leave_data=options.may_leave_data
     )
     left_behind = unreachable if options.is_restore else leaving
     lost_backups = list_lost_backups(state, left_behind.values())
@@ -201,6 +239,37 @@ def plan_departure(
     }
     plan = (*losses, *_describe(departure), *notes)
     return replace(departure, plan=plan, lost_data=tuple(sorted(lost_data)))
+
+
+def _find_successors(
+    connections: Connections, state: RingState, member_ids: Mapping[str, str]
+) -> dict[str, str]:
+    """Log in to the leaving hosts, and return the IDs of their successors by entry.
+
+    `connections` records the failure of a host that does not respond, or is in another ring.
+    """
+    staying_ids = {read_member_id(connections, entry) for entry in connections.entries}
+    listed_ids = state.fleet.declaration.list_member_ids() | state.list_foreign_hosts()
+    unlisted_ids = state.members.keys() - listed_ids - staying_ids
+    successors: dict[str, str] = {}
+
+    def identify(entry: str) -> None:
+        present_id = connections.open_member(entry).member_id
+        if present_id == member_ids[entry]:
+            return
+        if present_id not in unlisted_ids:
+            raise ConflictError(entry, "is another host than the one that the project has used")
+        successors[entry] = present_id
+
+    connections.try_each(identify, member_ids, is_quiet=True)
+    for entry in member_ids.keys() & connections.failures.keys():
+        if (former := state.members.get(member_ids[entry])) is None:
+            continue
+        for member_id in sorted(unlisted_ids - {former.member_id}):
+            other = state.members[member_id]
+            if (other.name, other.address) == (former.name, former.address):
+                successors[entry] = member_id
+    return successors
 
 
 def _find_stranded(

@@ -21,6 +21,7 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
     at: float | None = None
     before_release: str = ""
     directory: Path | None = None  # `--from`
+    copy_hash: str = ""  # It identifies the backups in that directory, on any machine.
     origin: ProjectDirectory | None = None  # `--from-env`
     allows_differences: bool = False
     job_wait_s: float
@@ -37,8 +38,8 @@ class RestoreWish(Struct, frozen=True, kw_only=True):
     def text(self) -> str:
         """What tells this restore from another one."""
         environment = self.origin.project.environment if self.origin else ""
-        choice = (self.backup_id, self.at, self.before_release, self.allows_differences)
-        return repr((*choice, self.directory, environment))
+        copy_hash = "" if self.backup_id else self.copy_hash
+        return repr((self.backup_id, self.at, self.before_release, copy_hash, environment))
 
 
 class PreparedRestore(Struct, frozen=True, kw_only=True):

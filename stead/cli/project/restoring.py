@@ -7,15 +7,17 @@ are lost. data_move.py adds a second deployment if the data leaves hosts that ar
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 from msgspec.structs import replace
 
 from stead.apply.backup_keys import advise_key
 from stead.apply.options import ApplyOptions
 from stead.apply.packages.releases import BuildOptions
+from stead.apply.project_backup_key import keep_key
 from stead.apply.ring import Ring
 from stead.apply.target import Target
+from stead.cli.fleet.backup import read_copied_catalogs
 from stead.cli.fleet.restore_sources import OtherProject
 from stead.cli.project import (
     connecting,
@@ -23,7 +25,7 @@ from stead.cli.project import (
     data_recovery,
     deploying,
     last_deployment,
-    unfinished_restore,
+    repeated_restore,
 )
 from stead.cli.project.backing_up import (
     build_no_backups_error,
@@ -37,7 +39,6 @@ from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.restore_wish import PreparedRestore, RestoreWish, name_kind
 from stead.cli.project.result import Result
 from stead.cli.project.saved_files import add_missing_files, revert_files
-from stead.cli.project.unfinished_restore import UnfinishedRestore
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
@@ -47,14 +48,26 @@ from stead.hosts.restore_time import format_at
 from stead.plan.fleet_plan import FleetPlan
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say
-from steadlib.errors import BuildError, ConflictError, DeniedError, ServiceError, UsageError
+from steadlib.errors import (
+    BuildError,
+    ConflictError,
+    DeniedError,
+    ServiceError,
+    SteadError,
+    UsageError,
+)
 from supervisor.fleet.core.project_history import Command
+from supervisor.fleet.core.unfinished_restore import UnfinishedRestore
+from supervisor.fleet.project_messages import RecordRestore
+from supervisor.model.backups.moments import describe_moment
 from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.backups.undo_ids import is_undo_id
+from supervisor.model.groups.config import hash_text
 
 
 def restore(checkout: ProjectDirectory, wish: RestoreWish, *, yes: bool) -> Result:
     _check_wish(checkout, wish)
+    wish = replace(wish, copy_hash=_hash_copy(checkout, wish))
     if (present := data_move.find_present_hosts(checkout)) is None:
         return Restore(checkout, wish, yes=yes).run()
     say(f"restoring {checkout.project.service} on its present hosts, and moving it afterwards")
@@ -90,8 +103,9 @@ class Restore:
                 result = self._declare_location()
             if destination is not None:
                 result = self._move(destination)
-        last_deployment.record_base_backups(self._checkout, record.backup_ids.values())
-        unfinished_restore.forget(self._checkout)
+            last_deployment.record_base_backups(self._checkout, record.backup_ids.values())
+            with connecting.open_ring(destination or self._checkout, is_quiet=True) as (_, ring, _):
+                ring.send(RecordRestore(restore=None))
         moments = {name_kind(project, name): format_at(at) for name, at in record.moments.items()}
         return replace(result, backup=record.backup_id, resumed=prepared is None, moments=moments)
 
@@ -132,25 +146,14 @@ class Restore:
         self, target: Target, fleet: FleetFile, options: ApplyOptions, state: RingState
     ) -> tuple[FleetFile, ApplyOptions]:
         checkout, wish, cleanup = self._checkout, self._wish, self._cleanup
-        earlier = unfinished_restore.read(checkout)
-        if earlier is not None and earlier.is_continued_by(wish.text, state):
-            self._refuse_ambiguous_repetition(target.ring, state, earlier)
-            say("completing the interrupted restore, which has already replaced the data")
-            self._record = earlier
-            if earlier.has_lost_variables(state):
-                recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
-                fleet = recovery.repeat_variables(fleet, earlier.backup_ids)
-            return fleet, options
+        earlier, clone = state.fleet.unfinished_restore, options.clone
+        lost = data_recovery.list_lost_services(target, fleet, state)
+        if earlier and not lost and repeated_restore.is_continued(earlier, wish, clone, state):
+            return self._continue(target, fleet, state, earlier), options
         if options.builds.pinned:  # The release is not that of the checkout's commit.
             options = replace(options, clone=None)
-        is_remote = not is_on_hosts(fleet.backups.place)
-        if is_remote and wish.directory is not None and not state.fleet.declaration.services:
-            # New hosts restore from their backup location, so the copy must be that at first.
-            checkout = replace(checkout, project=replace(checkout.project, backup_location=""))
-            binds = tuple(bind.name for bind in fleet.services[checkout.project.service].spec.binds)
-            fleet = connecting.translate_for_ring(checkout, state, binds)
-            self._has_deferred_location = True
-        if lost := data_recovery.list_lost_services(target, fleet, state):
+        if lost:
+            checkout, fleet = self._defer_location(fleet, state)
             recovery = data_recovery.DataRecovery(checkout, wish, target, state, cleanup)
             prepared = recovery.prepare(fleet, options, lost)
         else:
@@ -161,6 +164,7 @@ class Restore:
         record = UnfinishedRestore(
             wish=wish.text,
             at=state.facts.now,
+            commit=clone.checkout.commit if clone is not None else "",
             revision=state.fleet.revision,
             generations={status.service: status.generation for status in state.fleet.data},
             is_recovery=prepared.is_recovery,
@@ -174,29 +178,63 @@ class Restore:
             prepared.options.before_steps(plan)
             if prepared.saved is not None and state.fleet.declaration.services:
                 add_missing_files(target.ring, str(checkout.project.group), prepared.saved.files)
-            unfinished_restore.record(checkout, record)
+            target.ring.send(RecordRestore(restore=record))
 
         return prepared.fleet, replace(prepared.options, before_steps=before_steps)
+
+    def _continue(
+        self, target: Target, fleet: FleetFile, state: RingState, earlier: UnfinishedRestore
+    ) -> FleetFile:
+        """Return the file that completes a restore which has already replaced the data."""
+        self._refuse_ambiguous_repetition(target.ring, state, earlier)
+        say("completing the interrupted restore, which has already replaced the data")
+        self._record, checkout = earlier, self._checkout
+        if earlier.is_recovery and is_on_hosts(state.fleet.declaration.backups.place):
+            checkout, fleet = self._defer_location(fleet, state)
+        if not repeated_restore.has_lost_variables(earlier, state):
+            return fleet
+        recovery = data_recovery.DataRecovery(checkout, self._wish, target, state, self._cleanup)
+        return recovery.repeat_variables(fleet, earlier.backup_ids)
+
+    def _defer_location(
+        self, fleet: FleetFile, state: RingState
+    ) -> tuple[ProjectDirectory, FleetFile]:
+        """Return the checkout and the file with which new data hosts can restore a local copy.
+
+        They restore from their backup location, so that must be a directory at first.
+        """
+        checkout = self._checkout
+        if self._wish.directory is None or is_on_hosts(fleet.backups.place):
+            return checkout, fleet
+        checkout = replace(checkout, project=replace(checkout.project, backup_location=""))
+        binds = tuple(bind.name for bind in fleet.services[checkout.project.service].spec.binds)
+        self._has_deferred_location = True
+        return checkout, connecting.translate_for_ring(checkout, state, binds)
 
     def _refuse_ambiguous_repetition(
         self, ring: Ring, state: RingState, earlier: UnfinishedRestore
     ) -> None:
-        """Refuse a command that could mean either the unfinished restore or a later backup."""
-        if self._means_later_backup(ring, state, earlier):
-            project = self._checkout.project
-            raise ConflictError(
-                project.service,
-                f"has an unfinished restore of backup {earlier.backup_id}, and a later backup",
-                next=f"finish that restore with {project.format_command('up')}, and then repeat "
-                "this command if you want the later backup",
-            )
+        """Refuse a command that could mean either the unfinished restore or a new one."""
+        if not repeated_restore.is_recent(earlier, state):
+            doubt = f"which began at {describe_moment(earlier.at)}"
+        elif self._means_later_backup(ring, state, earlier):
+            doubt = "and a later backup"
+        else:
+            return
+        project = self._checkout.project
+        raise ConflictError(
+            project.service,
+            f"has an unfinished restore of backup {earlier.backup_id}, {doubt}",
+            next=f"finish that restore with {project.format_command('up')}, and then repeat "
+            "this command if you want to replace the data again",
+        )
 
     def _list_retried_backups(
         self, ring: Ring, state: RingState, earlier: UnfinishedRestore | None
     ) -> dict[str, str]:
         """Return the backups of the attempt that was rolled back, if the command repeats it."""
         wish = self._wish
-        if earlier is None or wish.is_specific or not earlier.is_retried_by(wish.text, state):
+        if not earlier or wish.is_specific or not repeated_restore.is_retried(earlier, wish, state):
             return {}
         if wish.directory is not None or self._means_later_backup(ring, state, earlier):
             return {}
@@ -206,6 +244,7 @@ class Restore:
         """Return whether the command asks for the newest backup, and a user has made one since."""
         if self._wish.is_specific or self._wish.directory is not None:
             return False
+        keep_key(ring, state)
         catalogs, _ = fetch_catalogs(ring, state, [self._checkout.project.service])
         rows = (row for catalog in catalogs.values() for row in list_regular(catalog))
         return any(row.at > earlier.at and not row.is_scheduled for row in rows)
@@ -266,6 +305,17 @@ def _check_wish(checkout: ProjectDirectory, wish: RestoreWish) -> None:
             raise UsageError(wish.backup_id, "names data that a restore has replaced", next=advice)
     elif checkout.project.backup_schedule == BACKUPS_DISABLED and wish.origin is None:
         raise build_no_backups_error(checkout.project)
+
+
+def _hash_copy(checkout: ProjectDirectory, wish: RestoreWish) -> str:
+    """Identify the backups that `--from` names, whose path differs between machines."""
+    if wish.directory is None:
+        return ""
+    backup_name, backup_ids = name_project_backups((wish.origin or checkout).project), []
+    with suppress(SteadError):  # The restore explains what is wrong with the directory.
+        catalogs = read_copied_catalogs(wish.directory, backup_name, ())
+        backup_ids = sorted(row.id for catalog in catalogs.values() for row in catalog.backups)
+    return hash_text(" ".join(backup_ids) or str(wish.directory))
 
 
 def _open_origin(wish: RestoreWish, cleanup: ExitStack) -> OtherProject | None:

@@ -110,12 +110,14 @@ class SshNetwork:
 
     def _test_links(self, plan: NetworkPlan) -> None:
         """Test the links of all hosts. A broken link that is already in use holds up no edit."""
-        config, writer = self._read_config(), self._build_writer(self._entries)
+        state, writer = self._read_state(), self._build_writer(self._entries)
+        config = network_plan.read_config(state)
+        absent_ids = config.hosts.keys() - set(state.list_reachable())
         tunnels.check_range(config, self._connections.open_contact().label)
         members = writer.receivers
         stated = [host.member_id for host in members if host.label in self._setup.fleet.addresses]
         with tunnels.connect(
-            writer, config, self._name, members, self._load_tunnel, stated
+            writer, config, self._name, members, self._load_tunnel, stated, absent_ids
         ) as test:
             if (error := test.error) is None:
                 return

@@ -26,6 +26,7 @@ from stead.hosts.host import HostConnection
 from stead.hosts.preflight import check_host_requirements
 from stead.hosts.ring import wait_for_replication
 from stead.hosts.ring_addresses import AddressSettings, assign_addresses, get_ip
+from stead.hosts.ring_settings import list_operator_changes
 from stead.plan.lines import PlanLine
 from stead.targets.ssh import earlier_hosts, setup_rules
 from stead.targets.ssh.bundled_programs import HostPrograms
@@ -42,6 +43,7 @@ from supervisor.fleet.core.depot_access import find_declared_depot_host
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetState, GetFleet
 from supervisor.fleet.planning_messages import CheckDepot
+from supervisor.model.messages.lock import GetLock, PinOperators
 from supervisor.model.messages.ring import JoinRing
 
 
@@ -163,6 +165,7 @@ class Setup:
         self._prepare_restarts()
         self._share_ring_key()
         connections.try_each(lambda entry: ring.start_supervisor(connections.open_agent(entry)))
+        self._pin_operators()
         self.choose_contact(connections.usable)
         members = list(map(connections.open_member, self._require_usable()))
         with assign_addresses(members, self._read_address_settings()):
@@ -267,6 +270,19 @@ class Setup:
             open_agent(entry).call(operations.ImportKey(key))
 
         self.connections.try_each(import_key, new_hosts)
+
+    def _pin_operators(self) -> None:
+        """Lock a project's new hosts before they join, so that no member can choose their lock."""
+        wanted, holders = self.fleet.operators, self._list_key_holders()
+        new_hosts = [entry for entry in self.connections.usable if entry not in holders]
+        if self.fleet.owner == FLEET_FILE or wanted is None or not (holders and new_hosts):
+            return
+        open_member = self.connections.open_member
+        status = open_member(holders[0]).send(GetLock())
+        if not status.locked or list_operator_changes(status, wanted):
+            return
+        pin = replace(wanted, generation=max(0, status.generation - 1))  # This excludes old lists.
+        self.connections.try_each(lambda key: open_member(key).send(PinOperators(pin)), new_hosts)
 
     def _join(self, entry: str, members: Sequence[HostConnection]) -> None:
         host = self.connections.open_member(entry)

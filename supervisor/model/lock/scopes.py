@@ -18,6 +18,7 @@ WITHDRAWN_PERMITS: Final = "group/*/permits/withdrawn-*"
 DELETIONS: Final = "ring/deletions/*"  # Every command may record the lineage of its deletions.
 FLEET_KEY: Final = "ring/fleet"  # The declaration of the fleet file.
 PROJECT_PREFIX: Final = "ring/project/"  # That of a project's environment follows this.
+RESTORE_PREFIX: Final = "ring/project-restore/"  # Its unfinished restore follows this.
 # Each of these publishes a declaration.
 PROJECT_EDITS: Final = ("project set", "project rollback", "project stop")
 CONFIG: Final = ("config", "change")
@@ -80,6 +81,10 @@ def get_declaration_key(owner: str) -> str:
     return PROJECT_PREFIX + owner if owner else FLEET_KEY
 
 
+def get_restore_key(owner: str) -> str:
+    return RESTORE_PREFIX + owner
+
+
 def is_declaration_key(key: str) -> bool:
     return key == FLEET_KEY or key.startswith(PROJECT_PREFIX)
 
@@ -102,6 +107,8 @@ def get_scope(request: Mapping[str, object]) -> tuple[str, ...]:
     if command in PROJECT_EDITS:
         key = PROJECT_PREFIX + str(request.get("owner"))
         return (key, *RING_SCOPES["fleet publish"], DELETIONS)
+    if command == "project restore":
+        return (get_restore_key(str(request.get("owner"))), DELETIONS)
     if command in RING_SCOPES:
         return (*RING_SCOPES[command], DELETIONS)
     if command == "restore":

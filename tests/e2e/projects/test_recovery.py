@@ -145,8 +145,6 @@ def leave_two_restores_unfinished(ann: Laptop, lab: Lab, host: str, tmp_path: Pa
 
 def restore_after_newer_backup(ann: Laptop, lab: Lab, host: str) -> None:
     """Check that a restore is refused until `up` has completed the unfinished one."""
-    ann.stead("backup")
-    interrupt_restore(ann, host, AFTER_SWITCH)
     write_note(lab, host, "paid")
     ann.stead("backup")
     write_note(lab, host, "deleted")
@@ -174,7 +172,8 @@ def resume_restore_of_older_release(ann: Laptop, lab: Lab, host: str) -> None:
     interrupt_restore(ann, host, AFTER_SWITCH, "--force")
     time.sleep(10)  # An unwanted update to the newer release would have happened by now.
     assert read_note(lab, host) == "intact"
-    assert ann.json("restore", "--force", "--yes")["resumed"] is True
+    colleague = ann.clone("bob")  # The ring knows of the restore, so any clone can finish it.
+    assert colleague.json("restore", "--force", "--yes")["resumed"] is True
     assert ann.json("status")["problems"] == []
     # A rollback cannot cross the restore.
     ann.stead("rollback", code=Exit.CONFLICT)
@@ -188,6 +187,7 @@ def test_unfinished_restore_is_resumed_only_if_that_loses_no_data(
     (host,) = lab.boot(1)
     create_stateful_project(ann)
     ann.stead("up", f"--host={host}")
+    ann.commit()
     leave_two_restores_unfinished(ann, lab, host, tmp_path)
     restore_after_newer_backup(ann, lab, host)
     resume_restore_of_older_release(ann, lab, host)
@@ -201,6 +201,7 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
     ann.stead("up", *format_host_options([first, second]))
     ann.stead("backup", f"--copy-to={tmp_path / 'copy'}")
     deployed = ann.json("status")["deployed"].partition(",")[0]
+    ring_keys = lab.run(second, "ls /hab/cache/keys/*.sym.key").stdout
     lab.power_off(first)
     # The application crashes, so the restore is rolled back.
     ann.commit("server.pl", "$| = 1;", "exit 1; $| = 1;")
@@ -208,17 +209,15 @@ def test_a_rolled_back_restore_leaves_the_surviving_host_serving(
     ann.stead(*restore, code=Exit.SERVICE_FAILED)
 
     until("the second host serves", lambda: lab.get(second, DOMAIN, secure=False) == "fine")
-    assert "departed" not in lab.run(second, "stead ring members").stdout
+    # The lost host has left the project all the same, so it is locked out.
+    assert lab.run(second, "ls /hab/cache/keys/*.sym.key").stdout != ring_keys
     status = ann.json("status")
     assert status["deployed"].startswith(deployed)
     assert "restore" in status
 
-    ring_keys = lab.run(second, "ls /hab/cache/keys/*.sym.key*").stdout
-
-    # With working code, the restore succeeds, and the lost host is expelled.
+    # With working code, the restore succeeds.
     ann.commit("server.pl", "exit 1; ", "")
     ann.stead(*restore)
     ann.stead("set", "MOOD=glad")
     assert lab.get(second, DOMAIN, secure=False) == "glad"
     assert "restore" not in ann.json("status")
-    assert lab.run(second, "ls /hab/cache/keys/*.sym.key*").stdout != ring_keys

@@ -41,6 +41,7 @@ CLI_NAMES: Final = {
     **{name: f"svc {name.replace(' ', '-')}" for name in SERVICE_COMMANDS},
     "term": "sup term",
     "project set": "set",
+    "project restore": "restore",
     "project stop": "down",
     "project rollback": "rollback",
     **{f"deploy {verb}": f"rollout {verb}" for verb in ROLLOUT_VERBS},

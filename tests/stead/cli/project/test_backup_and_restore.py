@@ -15,7 +15,7 @@ from stead.apply.main_flow import apply_to_target
 from stead.apply.packages.build_machines import BuildMachines
 from stead.apply.ring import Ring
 from stead.apply.target import Target
-from stead.cli.project import deploying, restoring
+from stead.cli.project import deploying, repeated_restore, restoring
 from stead.cli.project.data_at_risk import list_losses
 from stead.cli.project.result import Result
 from stead.files.fleet_file import parse_fleet_file
@@ -462,19 +462,44 @@ def test_uploaded_files_are_reverted(project):
     assert read_files() == {"motd": len(b"first")}
 
 
-def test_repeating_an_interrupted_restore_keeps_the_later_writes(project, monkeypatch):
-    project.up()
-    project.write("1")
-    project.back_up()
-    project.write("2")
+def interrupt_restore(project, monkeypatch, *arguments):
+    """Let a restore fail after the hosts have replaced the data."""
     with monkeypatch.context() as patch:
         patch.setattr(restoring, "revert_files", Mock(side_effect=UnavailableError("h1", "is off")))
-        project.run("restore", "--yes", code=UNAVAILABLE)
-    project.write("3")
+        project.run("restore", "--yes", *arguments, code=UNAVAILABLE)
 
-    assert project.read_json("restore", "--yes")["resumed"]
+
+@pytest.mark.parametrize("has_id", [(False, False), (True, False), (False, True)])
+def test_repeating_an_interrupted_restore_keeps_the_later_writes(
+    project, monkeypatch, tmp_path, has_id
+):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    project.write("2")
+    first, repeated = ([backup_id] if is_named else [] for is_named in has_id)
+    interrupt_restore(project, monkeypatch, *first)
+    project.write("3")
+    for word in ("glad", "sad", "calm"):
+        project.run("set", f"word={word}")
+    monkeypatch.setattr(local_state, "get_state_dir", lambda: tmp_path / "another machine")
+
+    assert project.read_json("restore", "--yes", *repeated)["resumed"]
     assert list_data(project.host, "shop") == {"1", "3"}
-    assert not project.read_json("restore", "--yes")["resumed"]
+    assert not project.read_json("restore", "--yes", *repeated)["resumed"]
+
+
+def test_a_much_later_repetition_of_an_unfinished_restore_is_refused(project, monkeypatch):
+    project.up()
+    project.write("1")
+    backup_id = project.back_up()
+    interrupt_restore(project, monkeypatch, backup_id)
+    monkeypatch.setattr(repeated_restore, "RECENT_S", 20)
+    project.write("2")
+
+    project.refuse("restore", backup_id, "--yes", code=CONFLICT)
+
+    assert list_data(project.host, "shop") == {"1", "2"}
 
 
 def test_a_repeated_restore_gets_the_same_backup_after_a_rollback(project):
@@ -496,9 +521,7 @@ def test_an_unfinished_restore_is_not_mistaken_for_that_of_a_later_backup(projec
     project.up()
     project.write("1")
     project.back_up()
-    with monkeypatch.context() as patch:
-        patch.setattr(restoring, "revert_files", Mock(side_effect=UnavailableError("h1", "is off")))
-        project.run("restore", "--yes", code=UNAVAILABLE)
+    interrupt_restore(project, monkeypatch)
     project.write("2")
     project.back_up()
 
