@@ -171,6 +171,8 @@ def test_host_reverted_to_disk_snapshot_is_recovered_from_second_host(
     cause = ann.json("status", code=Exit.PROBLEM_FOUND)["checks"][0]
     ann.stead(*cause["command"].split()[1:], "--yes")
     assert read_rows(lab, second) == rows
+    locked_out = lab.run(first, "systemctl is-active stead; ls /hab/cache/keys/*.sym.key")
+    assert locked_out.stdout == "inactive\n"
     ann.stead("host", "add", first, "--yes")
     await_archive(lab, first)
 

@@ -431,20 +431,26 @@ def test_emptied_data_is_not_served_until_it_is_restored_or_accepted(ann: Laptop
     ann.stead("up", f"--host={host}")
     write_test_data(lab, host, "saved")
     ann.stead("backup")
-    saved = read_test_data(lab, host)
+    saved, backup_id = read_test_data(lab, host), ann.json("backup", "--list")[-1]["id"]
 
     def delete_data(service: str, first_command: str = "true") -> None:
         lab.run_checked(host, f"{first_command}; find /hab/svc/{service}/data -mindepth 1 -delete")
 
+    # A database server never deletes all of its files, so it gets its latest data back.
     delete_data("greeter-postgresql", "stead svc stop greeter-postgresql")
-    assert lab.run(host, "stead svc start greeter-postgresql --wait=10").returncode
-    assert lab.run(host, "ls -A /hab/svc/greeter-postgresql/data").stdout == ""
-    ann.stead("up", code=Exit.CONFLICT)
-    ann.stead("restore", "--yes")
-    assert read_test_data(lab, host) == saved
+    lab.run(host, "stead svc start greeter-postgresql")
+    await_test_data(lab, host, saved, within_s=200)
+    ann.stead("up")
 
     delete_data("greeter")
-    ann.stead("status", code=Exit.PROBLEM_FOUND)
+    until(
+        "the status reports the loss",
+        lambda: "accept-data" in ann.stead("status", code=None),
+        interval_s=5,
+    )
+    ann.stead("up", code=Exit.CONFLICT)
     ann.stead("set", "MOOD=calm", code=Exit.CONFLICT)
     ann.stead("--on", host.rpartition("@")[2], "svc", "accept-data", "greeter")
     ann.stead("set", "MOOD=calm")
+    ann.stead("restore", backup_id, "--yes")
+    assert read_test_data(lab, host) == saved

@@ -44,6 +44,20 @@ def test_addresses_are_unique_and_survive_new_hosts_and_new_keys() -> None:
     assert network_rules.choose_address(second, "g") == ""
 
 
+def test_a_reverted_host_replaces_only_an_absent_member_with_its_key() -> None:
+    config = network_rules.with_peers(EMPTY_CONFIG, "shop", build_statuses("a", "b", "lost"))
+    config = network_rules.with_peers(config, "blog", build_statuses("a", "b"))
+    statuses = build_statuses("a") | {"reverted": TunnelStatus("key of b")}
+    config = network_rules.with_peers(config, "shop", statuses)
+
+    replaced = network_rules.without_former_identities(config, statuses, {"b", "lost"})
+
+    assert replaced.hosts.keys() == {"a", "lost", "reverted"}
+    assert replaced.networks["blog"].peers == ("a",)
+    # If both members run, one disk is a clone of the other.
+    assert network_rules.without_former_identities(config, statuses, {"lost"}) == config
+
+
 def test_the_ring_address_is_preferred_and_a_vpn_is_the_last_fallback() -> None:
     """The hosts have a VPN, a public address, Docker's bridge, and their provider's network."""
     routes = ("0.0.0.0/0", "8.1.0.0/20", "172.17.0.0/16", "10.10.0.0/16", "100.64.0.0/10")

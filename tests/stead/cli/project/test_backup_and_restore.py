@@ -28,14 +28,14 @@ from supervisor.fleet.messages import GetFleet
 from supervisor.fleet.planning_messages import InspectRing
 from supervisor.gossip.records.disk_store import KEY_FILES
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
-from tests.support.sim.fleet import fleet_files, projects
+from tests.support.sim.fleet import fleet_files, locked_ring, projects
 from tests.support.sim.fleet.data_worker import BACKUP_KEY, LOCATION, get_data_dir, list_data
 from tests.support.sim.fleet.locked_ring import list_documents
 from tests.support.sim.fleet.owners import is_healthy, owned_by
 from tests.support.sim.fleet.projects import BAD, GOOD, GROUP, NEWER
 from tests.support.sim.fleet.service import DEFAULTS, extend_config
 
-shop, environ = projects.shop, fleet_files.environ
+shop, environ, people = projects.shop, fleet_files.environ, locked_ring.people
 pytestmark = [pytest.mark.simulation, pytest.mark.long]
 USAGE, NOT_FOUND, CONFLICT, UNAVAILABLE, DENIED, FAILED = 2, 5, 6, 7, 8, 11
 SERVER = "shop-redis"
@@ -487,6 +487,18 @@ def test_repeating_an_interrupted_restore_keeps_the_later_writes(
     assert project.read_json("restore", "--yes", *repeated)["resumed"]
     assert list_data(project.host, "shop") == {"1", "3"}
     assert not project.read_json("restore", "--yes", *repeated)["resumed"]
+
+
+def test_a_locked_ring_records_an_unfinished_restore(project, monkeypatch, people):
+    project.up()
+    locked_ring.lock(project.host, people)
+    project.up()
+    project.write("1")
+    project.back_up()
+    interrupt_restore(project, monkeypatch)
+
+    assert project.read_json("restore", "--yes")["resumed"]
+    assert not project.read_json("restore", "--yes")["resumed"]
 
 
 def test_a_much_later_repetition_of_an_unfinished_restore_is_refused(project, monkeypatch):
