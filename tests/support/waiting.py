@@ -13,6 +13,7 @@ from typing import Any
 # This only guards against hangs, so it allows for a heavily loaded machine. A test that must not
 # pass because of a fallback timer either sets that timer well above this value or uses `within_s`.
 DEADLINE_S = 60.0
+PAUSE_S_MAX = 3.0
 
 # The errors that a check typically raises while a server is starting or a file is being written.
 NOT_READY = (OSError, ValueError, KeyError, AssertionError)
@@ -38,6 +39,7 @@ def until[T](
     __tracebackhide__ = True
     deadline = monotonic() + within_s
     while True:
+        started_at = monotonic()
         try:
             if outcome := check():
                 return outcome
@@ -45,7 +47,8 @@ def until[T](
             outcome = error
         if monotonic() >= deadline:
             raise _build_failure(what, within_s, outcome, details)
-        sleep(interval_s)
+        # An expensive check, such as a command on a test host, must not keep a core busy.
+        sleep(max(interval_s, min(monotonic() - started_at, PAUSE_S_MAX)))
 
 
 async def until_async(
