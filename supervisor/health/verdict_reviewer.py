@@ -11,11 +11,14 @@ from collections.abc import Sequence
 from math import inf
 from typing import Final, override
 
+from msgspec.structs import replace
+
 from supervisor.api.host import Host
 from supervisor.base import clock
 from supervisor.fleet.core.owner_lookup import build_project_adviser, iter_documents
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.fleet_view import FleetView
+from supervisor.health import returned_hosts
 from supervisor.health.core.alerts import Additions, combine, find_additions
 from supervisor.health.core.judgement import judge
 from supervisor.health.evidence_gathering import gather_evidence
@@ -51,4 +54,6 @@ class VerdictReviewer(SymptomReviewer):
         former_ids = view.declaration.former_hosts
         former_hosts = {host.label for host in view.hosts if host.member_id in former_ids}
         advise = None if view.owner == FLEET_FILE else build_project_adviser(view.declaration)
-        return find_additions(verdict, names, former_hosts, advise)
+        additions = find_additions(verdict, names, former_hosts, advise)
+        returns = returned_hosts.list_symptoms(view)
+        return replace(additions, symptoms=[*additions.symptoms, *returns])

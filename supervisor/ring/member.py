@@ -205,6 +205,8 @@ class Ring:
         self._has_unsaved_changes = False  # Whether membership has changed since the last save.
         self._saved_at = float("-inf")  # When the member list was last saved.
         self.has_seen_member = False
+        # When each expelled member has last asked for the ring key, in monotonic time.
+        self.refused_key_requests: dict[MemberId, float] = {}
         self.absent_members = AbsentMembers(settings.ring_state_dir / "absent")
         if not is_being_replaced_manually(keyring, records):
             self.absent_members.add_saved_peers(saved.announcements, keyring.primary_id)

@@ -51,5 +51,7 @@ class KeyServer:
         member = member_id(request.public_key)
         absent = self._ring.absent_members.select_eligible(keys) if keys.roster else {}
         if not is_in_roster(keys, member) and member not in absent:
+            if member in keys.expelled:
+                self._ring.refused_key_requests[member] = clock.now()
             return b""
         return messages.build_response(self._ring.identity.key, request, document)

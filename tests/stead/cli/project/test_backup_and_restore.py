@@ -49,7 +49,7 @@ class BackedUpShop:
         self.read_running, self.read_config = shop.read_running, shop.read_config
         self.host, self.list_history = shop.host, shop.list_history
         self.release, self.location, self.hosts = GOOD, DEFAULT_LOCATION, {"h1": ["web"]}
-        self.application = {}
+        self.application, self.unstopped_hosts = {}, None
         self.server = self.fleet.publish(
             "t/db/1", {"default.toml": DEFAULTS.replace("8080", "6000")}
         )
@@ -77,6 +77,7 @@ class BackedUpShop:
     def deploy(self, checkout, options, *, adjust, **_):
         document = self.build_document()
         fleet = parse_fleet_file(document, str(checkout.path / "stead.toml"), owner="shop")
+        fleet = replace(fleet, unstopped_hosts=self.unstopped_hosts)
         with ExitStack() as cleanup:
             machines = BuildMachines(fleet=fleet, cleanup=cleanup, assume_yes=options.yes)
             target = Target(ring=Ring.choose(None, "shop"), setup=HostSetup(), machines=machines)
@@ -394,6 +395,29 @@ def test_the_data_of_a_host_with_a_new_identity_is_restored_instead_of_moved(pro
     project.run("restore", "--yes")
 
     assert list_data(project.host, SERVER) == {"1"}
+
+
+@pytest.mark.usefixtures("token")
+def test_an_expelled_host_that_returns_raises_an_alert(project):
+    def list_returns():
+        project.fleet.wait(60)
+        incidents = project.read_json("incident", "list")["incidents"]
+        return [item for item in incidents if "h2 was removed" in json.dumps(item)]
+
+    deploy_with_server(project)
+    lost = project.fleet.hosts[1]
+    member_id = lost.internals.sys.member_id
+    lost.power_off()
+    project.fleet.wait(60)
+    project.hosts = {"h1": ["web", "db"]}
+    project.unstopped_hosts = ("h2",)
+    project.run("restore", "--yes")
+    project.host.send_command("ring expel", member=member_id, keeps_tokens=True)
+    assert not list_returns()
+
+    lost.power_on()
+
+    assert list_returns()
 
 
 @pytest.mark.usefixtures("token")
