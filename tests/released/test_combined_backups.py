@@ -9,7 +9,8 @@ from hart.root import Root
 from stead.cli.fleet.backup_copies import find_copies
 from stead.cli.project.saved_variables import read_saved_variables
 from supervisor.backups import data_set
-from supervisor.backups.worker import restoring, sources, task_data_set
+from supervisor.backups.staging import read_manifest
+from supervisor.backups.worker import combined_backups, restoring, sources, task_data_set
 from supervisor.fleet.core.declaration import FormerName
 from supervisor.model.backups.tasks import (
     ListBackups,
@@ -56,6 +57,23 @@ def test_the_variables_return_without_the_derived_keys(release, location):
         stored = tomllib.loads(contents.group.config)["env"]
         assert plain["env"] == {key: text for key, text in stored.items() if isinstance(text, str)}
         assert secrets == {"env.API_TOKEN": "hunter2"}
+
+
+def test_the_settings_of_a_server_return_without_its_address_and_login(
+    release, location, monkeypatch
+):
+    def read_tuned_manifest(*arguments):
+        manifest = read_manifest(*arguments)
+        if "postgresql" not in manifest.groups:
+            pytest.skip("this release has not saved the settings of servers")
+        manifest.groups["postgresql"].config |= tuning
+        return manifest
+
+    tuning = {"settings": {"max_connections": 50}}
+    monkeypatch.setattr(combined_backups, "read_manifest", read_tuned_manifest)
+    task = ReadSettings(**SERVER, location=location, backup_id=RECORDINGS[release].backup_ids[-1])
+    saved = restoring.read_contents(task).group
+    assert read_saved_variables(saved, "greeter-postgresql.default", {}) == (tuning, {})
 
 
 def test_a_new_host_finds_the_newest_data(release, location):

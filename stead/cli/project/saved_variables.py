@@ -73,7 +73,8 @@ def stage_server_settings(
             f"{name}.default",
             VariableStore(checkout, ring, state, hosts[name], server=name),
         )
-        table = store.stage(*read_saved_variables(settings, group, {}))
+        present = without_keys(store.read_config(), state.get_group(group).file_keys)
+        table = store.stage(*read_saved_variables(settings, group, present))
         if state.fleet.declaration.services:
             tables[group] = table
         elif table:

@@ -21,6 +21,7 @@ from hart.config.secret_reference import references
 from hart.runtime.allowed_hosts import ALLOWED_HOSTS_VARIABLES, format_allowed_hosts
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_url import URL_PATH, is_generated_url
+from hart.runtime.server_login import TABLE as LOGIN_TABLE
 from hart.toml import dumps
 from supervisor.backups.backup_manifest import APPLICATION, BackupSettings, GroupSettings
 from supervisor.backups.disk_guard import DiskGuard
@@ -66,7 +67,7 @@ def read_part(repository: Repository, snapshot: Snapshot, service: str) -> Backu
         group = _build_application_group(manifest)
     elif (kind := service.removeprefix(f"{application}-")) in kinds:
         has_data = kind != "memcached"
-        group = _build_group(manifest.groups.get(kind), manifest.releases.get(kind, ""))
+        group = _build_server_group(manifest, kind)
     else:
         return None
     services = [application, *(f"{application}-{kind}" for kind in kinds)]
@@ -98,6 +99,7 @@ def _build_group(settings: GroupSettings | None, release: str) -> SavedGroup:
     if settings is None:
         return SavedGroup(release=release)
     return SavedGroup(
+        config=dumps(settings.config),
         secrets=settings.secrets,
         files=settings.files or {},
         has_files=settings.files is not None,
@@ -107,8 +109,15 @@ def _build_group(settings: GroupSettings | None, release: str) -> SavedGroup:
 
 def _build_application_group(manifest: BackupSettings) -> SavedGroup:
     group = _build_group(manifest, manifest.releases.get(APPLICATION, ""))
-    file_keys = tuple(_list_derived_keys(manifest))
-    return structs.replace(group, config=dumps(manifest.config), file_keys=file_keys)
+    return structs.replace(group, file_keys=tuple(_list_derived_keys(manifest)))
+
+
+def _build_server_group(manifest: BackupSettings, kind: str) -> SavedGroup:
+    """Return a server's settings. A deployment derives its address and its login again."""
+    server = BACKING_SERVICES[kind]
+    keys = filter(None, ("port", "clients", server.listen_key, server.password_key, LOGIN_TABLE))
+    group = _build_group(manifest.groups.get(kind), manifest.releases.get(kind, ""))
+    return structs.replace(group, file_keys=tuple(tuple(key.split(".")) for key in keys))
 
 
 def _list_derived_keys(manifest: BackupSettings) -> Iterator[tuple[str, ...]]:
