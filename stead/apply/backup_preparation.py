@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -28,7 +29,7 @@ from stead.files.completed_fleet import CompletedFleet, FleetWithBackups
 from stead.files.fleet_file import SecretEntry, SecretKey, to_variable
 from stead.hosts import local_backup_keys
 from stead.hosts.backup_access import BUCKET_ADVICE
-from stead.plan import placement
+from stead.plan import copy_hosts, placement
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
 from stead.plan.secrets.inputs import Inputs
@@ -38,7 +39,7 @@ from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_rules import get_key_group
 from supervisor.fleet.core.declaration import Declaration, DeclaredBackups
 from supervisor.fleet.core.owners import FLEET_FILE, name_application
-from supervisor.fleet.data.messages import InspectBackups
+from supervisor.fleet.data.messages import InspectBackups, SurveyCopySpace
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.keys import generate_key
 from supervisor.model.backups.tasks import Location, NewestBackup
@@ -147,6 +148,25 @@ class BackupPreparation:
 
     def run(self) -> FleetWithBackups:
         """Return the file with the secrets for its backups, and with the backups that were read."""
+        return self._order_copy_hosts(self._add_secrets())
+
+    def _order_copy_hosts(self, fleet: FleetWithBackups) -> FleetWithBackups:
+        backups, state = fleet.declared_backups, self._inputs.state
+        new = replace(self._inputs.declaration, backups=backups)
+        if not (backups.services and copy_hosts.has_choice(new)):
+            return fleet
+        spaces = {}
+        has_data = any(status.has_data for status in state.fleet.data)
+        if has_data or backups.services != self._earlier.services:
+            request = SurveyCopySpace(services=list(backups.services), place=backups.place)
+            hosts = placement.list_pinned(new) & self._inputs.sockets
+            for host in sorted(filter(state.is_reachable, hosts)):
+                with suppress(SteadError):  # The status reports a copy that does not fit.
+                    spaces[host] = self._ring.send_to(host, request)
+        order = copy_hosts.order_copy_hosts(state.fleet.declaration, new, spaces)
+        return replace(fleet, declared_backups=replace(backups, copy_order=order))
+
+    def _add_secrets(self) -> FleetWithBackups:
         fleet, earlier = self._fleet, self._earlier
         for name in set(map(name_key_secret, fleet.services)).intersection(self._rotated_secrets):
             advice = (

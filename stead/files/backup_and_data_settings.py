@@ -35,7 +35,7 @@ class BackupEntry(Struct, frozen=True, kw_only=True):
     place: str = ""
     schedule: str = ""
     is_declined: bool = False  # Whether the file says that it wants no backups.
-    copy_role: str = ""  # The role of the hosts that keep a copy of the backups in a directory.
+    copy_role: str = ""  # The role of the hosts that keep a copy of the backups or of the log.
 
 
 class DataEntry(Struct, frozen=True, kw_only=True):
@@ -67,8 +67,8 @@ def parse_backups(settings: Fields, owner: str = FLEET_FILE) -> BackupEntry:
     if schedule == BACKUPS_DISABLED:
         return BackupEntry(is_declined=True)
     copy_role = settings.text("backup-copy-role", "")
-    if copy_role and not (location and BackupPlace.parse(location).kind == "folder"):
-        cause = "has backup-copy-role, which needs a backup-to that is a directory"
+    if copy_role and not location:
+        cause = "has backup-copy-role, which needs backup-to"
         advice = f'add backup-to = "{DEFAULT_LOCATION}"; or remove backup-copy-role'
         raise FormatError(settings.subject, cause, next=advice)
     if not location:

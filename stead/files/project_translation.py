@@ -27,7 +27,6 @@ from stead.hosts.site_settings import DEFAULT_AUTHORITY
 from stead.project_location import PROJECT_FILE
 from steadlib.cli.duration import format_duration
 from supervisor.model.backups.backup_location import DEFAULT_LOCATION
-from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.spec.publication import ANY_SOURCE
 from supervisor.model.spec.spec import Strategy
 from supervisor.model.spec.update_policy import DEFAULT_POLICY, TrafficCheck
@@ -112,7 +111,7 @@ def _build_settings(project: Project, circumstances: Circumstances) -> dict[str,
             "check-from-outside": project.checks_from_outside,
             "addresses": {key: ip for key, ip in project.addresses.items() if key in labels},
             "backup-to": project.backup_location or DEFAULT_LOCATION,
-            "backup-copy-role": WEB_ROLE if is_on_hosts(project.backup_location) else None,
+            "backup-copy-role": WEB_ROLE,
             "backup-at": project.backup_schedule,
         }
     )

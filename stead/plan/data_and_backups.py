@@ -83,6 +83,7 @@ def _plan_backup_settings(old: Declaration, new: Declaration) -> Iterator[PlanLi
             "backup-to": format_location(item.place) if item.place else None,
             "backup-at": format_schedule(item) or None,
             "backup-copy-role": item.copy_role or None,
+            "order of the copy hosts": ", ".join(item.copy_order) or None,
         }
         for item in (old.backups, new.backups)
     )

@@ -13,6 +13,7 @@ from steadlib.listing import summarize_names
 from supervisor.fleet.core.backup_copy_rules import choose_copy_hosts
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.data.messages import AwaitBackupCopies
+from supervisor.model.backups.source_paths import is_on_hosts
 
 COPY_WAIT_S: Final = 120.0
 
@@ -23,7 +24,7 @@ def await_copies(ring: Ring, state: RingState, saved: Sequence[DataStatus]) -> N
     for status in saved:
         copy_hosts = choose_copy_hosts(state.fleet.declaration, status.service)
         hosts = [key for key in copy_hosts if key != status.saved_by and state.is_reachable(key)]
-        if not hosts or status.separate_hosts:
+        if not hosts or status.separate_hosts or not is_on_hosts(status.place):
             continue
         names = summarize_names(state.name_members(hosts))
         say(f"{status.service}: copying the backup to {names}")

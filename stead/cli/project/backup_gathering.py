@@ -1,8 +1,10 @@
 """Bring a project's backups to the host that is going to have its data.
 
-This is only needed for a directory, of which each host has its own. A *store* is a service's
+Each host has its own directory, if that is the backup location. A *store* is a service's
 repository in that directory on one host, such as the former data host or the copy host. The
 *combined* backups, which Stead 0.5.0 has made of all services, are one more repository.
+
+With a remote location, only the copy host's archive of PostgreSQL's log is brought.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from stead.apply import backup_keys
 from stead.apply.ring import Ring
 from stead.cli.fleet.backup import merge_catalogs
 from stead.cli.fleet.backup_copies import LocalCopy, download
-from stead.cli.fleet.backup_stores import Store, choose_catalog
+from stead.cli.fleet.backup_stores import Store, choose_catalog, list_copy_hosts
 from stead.cli.fleet.restoring_host import RestoringHost
 from stead.cli.project.backup_choice import Choice
 from stead.files.backup_and_data_settings import format_location
@@ -34,6 +36,7 @@ from supervisor.model.backups.moments import LATEST
 from supervisor.model.backups.source_paths import (
     TRANSFERRED_REPOSITORY,
     is_on_hosts,
+    locate_copies,
     name_combined_repository,
 )
 from supervisor.model.backups.tasks import BackupSource, Catalog
@@ -97,6 +100,15 @@ class BackupGathering:
             index = choose_catalog(catalogs, "", LATEST)
         if index is not None and stores[index].host != host:
             self._transfer(stores[index], host, with_log=bool(catalogs[index].log_ranges))
+
+    def bring_copied_log(self, service: str, host: str, key: str) -> None:
+        """Give a host the log that a copy host has received, which has the last commits."""
+        source = BackupSource(service=service, place=locate_copies(self._place))
+        for copy_host in set(list_copy_hosts(self._state, service)) - {host}:
+            with suppress(DeniedError):  # It is that of a namesake.
+                store = self._open(copy_host).read(source, [key])
+                if store.catalog.log_ranges:
+                    self._transfer(store, host, with_log=True)
 
     def bring_combined(self, hosts: Iterable[str]) -> None:
         """Give these hosts the combined backups that they lack."""

@@ -42,18 +42,21 @@ def _estimate(kind: str, item: DataStatus, home: set[str], state: RingState) -> 
     now_s, location = state.facts.now, format_location(item.place)
     written = HeldCopy(generation=item.saved_generation, saved=item.saved, dumped=item.dumped)
     is_shared = any(copy.is_shared for copy in item.copies.values())
+    by_host = {key: copy for key, copy in item.copies.items() if not copy.is_shared}
     copies = {}
     if is_shared or not is_on_hosts(item.place):
         if item.is_log_current:
             yield DataLoss(data=kind, copy=location, loss_s=UPLOAD_LAG_S)
         copies[location] = written
     else:
-        by_host = {**item.copies, item.saved_by: written}
-        for entry, host in state.fleet.declaration.hosts.items():
-            if host.member_id in by_host.keys() - home and state.is_reachable(host.member_id):
-                copies[str(Login.parse(entry))] = by_host[host.member_id]
+        by_host[item.saved_by] = written
+    for entry, host in state.fleet.declaration.hosts.items():
+        if host.member_id in by_host.keys() - home and state.is_reachable(host.member_id):
+            copies[str(Login.parse(entry))] = by_host[host.member_id]
     for name, copy in copies.items():
-        if copy.generation != item.generation or not copy.saved:
+        # A restore takes the server's package and settings from a backup.
+        has_backup = copy.saved or (location in copies and written.saved)
+        if copy.generation != item.generation or not has_backup:
             continue
         saved_until = max(copy.dumped, copy.log_until) if kind == "postgresql" else copy.saved
         if copy.is_streaming:

@@ -9,7 +9,7 @@ of its data.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -130,6 +130,8 @@ class DataRecovery:
         if not choices:
             choices = self._choose(names, moment, self._read_catalogs(fleet, names))
         requests = {name: self._build_request(fleet, name, choices[name]) for name in names}
+        if not is_on_hosts(fleet.backups.place):
+            self._gather_copied_log(fleet, requests.values())
         points = {name: self._preview(request) for name, request in requests.items()}
         if not self._wish.is_specific:
             last_deployment.read(self._checkout).refuse_older_backups(points, self._state.fleet)
@@ -228,6 +230,13 @@ class DataRecovery:
             if not uses_only_copies:
                 gathering.bring(name, host, choice)
         return choices
+
+    def _gather_copied_log(self, fleet: FleetFile, requests: Iterable[ChooseRecovery]) -> None:
+        gathering = BackupGathering(self._ring, self._state, fleet, (), self._cleanup)
+        for request in requests:
+            if request.kind == POSTGRESQL and not request.backup_id and request.at is None:
+                name = request.service
+                gathering.bring_copied_log(name, self._hosts[name], request.location.key)
 
     def _find_copies(self, fleet: FleetFile, directory: Path) -> dict[str, list[LocalCopy]]:
         copies = {}

@@ -67,6 +67,8 @@ def run(task: AnyTask, stop: threading.Event) -> object:  # noqa: C901  One case
             copying.serve_backups(task, stop)
         case tasks.CopyBackups():
             copying.copy_backups(task)
+        case tasks.MeasureCopySpace():
+            result = copying.measure_space(task)
         case tasks.MergeBackups():
             copying.merge_backups(task)
         case tasks.FetchLog():

@@ -6,6 +6,7 @@ directory, both hosts share a network file system, and there is nothing to copy.
 
 from __future__ import annotations
 
+import shutil
 import threading
 import time
 from contextlib import nullcontext, suppress
@@ -13,16 +14,25 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from hart.runtime.local_files import NON_DATA_ENTRIES
 from steadlib.errors import UnavailableError
 from steadlib.polling import poll_until
 from supervisor.backups.copier import Copier, Source
-from supervisor.backups.disk_guard import DiskGuard
+from supervisor.backups.disk_guard import DiskGuard, compute_reserve
 from supervisor.backups.repository_server import CopyServer, Summary
 from supervisor.backups.worker.sources import open_source
 from supervisor.backups.worker.task_data_set import get_place, open_data_set
 from supervisor.client.local_root import ROOT
-from supervisor.model.backups.source_paths import locate_repository
-from supervisor.model.backups.tasks import BackupSource, CopyBackups, MergeBackups, ServeBackups
+from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.source_paths import locate_copies, locate_repository
+from supervisor.model.backups.tasks import (
+    BackupSource,
+    CopyBackups,
+    CopySpace,
+    MeasureCopySpace,
+    MergeBackups,
+    ServeBackups,
+)
 
 MARKER_PREFIX: Final = ".served-"
 SERVER_WAIT_S: Final = 20.0  # The other host makes its offer before its worker has started.
@@ -64,6 +74,26 @@ def copy_backups(task: CopyBackups) -> None:
             copier.read_copies(task.generation)
         else:
             copier.copy_missing(source, summary, task.generation)
+
+
+def measure_space(task: MeasureCopySpace) -> CopySpace:
+    directory = Path(BackupPlace.parse(locate_copies(task.place)).path)
+    usage = shutil.disk_usage(next(filter(Path.exists, (directory, *directory.parents))))
+    return CopySpace(
+        data_bytes=sum(_measure_tree(ROOT.service(name) / "data") for name in task.services),
+        backup_bytes=_measure_tree(directory),
+        spare_bytes=max(0, usage.free - compute_reserve(usage.total)),
+    )
+
+
+def _measure_tree(directory: Path) -> int:
+    total = 0
+    for parent, children, names in directory.resolve().walk():
+        children[:] = [name for name in children if name not in NON_DATA_ENTRIES]
+        for name in names:
+            with suppress(OSError):  # A running service may have deleted it.
+                total += (parent / name).lstat().st_size
+    return total
 
 
 def merge_backups(task: MergeBackups) -> None:

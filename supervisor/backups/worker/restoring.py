@@ -1,7 +1,8 @@
 """Read the backups of a fleet's service, stage one of them, and switch to the staged data.
 
 A *generation* is one line of the data, which each restore or move begins anew. PostgreSQL's data
-comes from its archived *log* if that reaches further than the chosen backup.
+comes from its archived *log* if that reaches further than the chosen backup. After the loss of its
+host, the *copied* log, which a copy host has received, may reach further than a remote location's.
 
 To *stage* data is to build a complete data directory beside the live one, and the *switch*
 exchanges the two. If each host has *separate* data, a backup's `owner` says whose it is.
@@ -39,7 +40,12 @@ from supervisor.backups.restic import COPIES_DIR, Repository
 from supervisor.backups.snapshots import LaterBackup, Snapshot, omit_interim
 from supervisor.backups.staging import RESTORE_PURPOSE, StagingArea
 from supervisor.backups.worker import combined_backups, replaced_data
-from supervisor.backups.worker.sources import Repositories, open_source, save_copied_log
+from supervisor.backups.worker.sources import (
+    Repositories,
+    open_copied_log,
+    open_source,
+    save_copied_log,
+)
 from supervisor.backups.worker.task_data_set import (
     ServiceArchiveHost,
     ServiceSettings,
@@ -106,7 +112,15 @@ def choose_repositories(own: Repositories, task: ReadSettings | Stage) -> Reposi
     return own if has_wish else own.find_combined(_name_saved_service(task)) or own
 
 
+def _save_last_commits(task: ListBackups | Stage) -> None:
+    if task.login is not None:
+        data, place = open_data_set(task), get_place(task)
+        with suppress(SteadError):  # The location has what the archiver has saved so far.
+            ServiceArchiveHost(data, place, 0, task.login).save_spool(place)
+
+
 def list_backups(task: ListBackups) -> Catalog:
+    _save_last_commits(task)
     with _open_repositories(task) as repositories:
         snapshots, entries = repositories.list_snapshots(), repositories.list_entries()
         ranges, earlier, problem = log_catalog.list_ranges(entries), [], ""
@@ -246,6 +260,7 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
     recovery: Recovery | None = None
     backup: Snapshot | None = None
     later: LaterBackup | None = None
+    is_copied: bool = False  # Whether the recovery is in the copied log.
 
     def describe(self, newest_generation: int) -> RestorePoint:
         at = self.backup.dumped_at if self.backup else 0.0
@@ -272,44 +287,89 @@ def describe_files(point: RestorePoint, task: Stage, selection: Selection) -> Re
     return msgspec.structs.replace(point, files_at=point.at, missing_until=missing_until)
 
 
-def select(task: Stage, snapshots: list[Snapshot], entries: list[LogEntry]) -> Selection | None:
-    """Return the data that a task asks for, or None if the location has none."""
+def select(
+    task: Stage,
+    snapshots: list[Snapshot],
+    entries: list[LogEntry],
+    copied_entries: Sequence[LogEntry] = (),
+) -> Selection | None:
+    """Return the data that a task asks for, or None if there is none."""
     if not task.backup_id and task.at is None:
         snapshots = omit_interim(snapshots)
+    # The copy host may also have the log of an earlier project with this name.
+    current = max(task.lost_generation or 0, _find_newest_generation(snapshots, entries))
+    copied_entries = [entry for entry in copied_entries if entry.generation == current]
     # A generation counts only once it can be restored.
     usable = {snapshot.generation for snapshot in snapshots}
-    usable.update(recovery.generation for recovery in log_catalog.list_recoveries(entries))
+    for log in (entries, copied_entries):
+        usable.update(recovery.generation for recovery in log_catalog.list_recoveries(log))
     if not usable:
         return None
-    source = restore_choice.Source(
+    location = restore_choice.Source(
         name="the backup location",
         snapshots=snapshots,
         log=[entry for entry in entries if entry.generation in usable],
         is_remote=True,
     )
+    copied = restore_choice.Source(
+        name="the copied log", log=copied_entries if current in usable else ()
+    )
+    sources = [location, copied]
+
+    def select_log(log: restore_choice.ChosenLog) -> Selection:
+        return Selection(recovery=log.recovery, is_copied=log.source is copied)
+
     if not snapshots and not task.backup_id:
-        moment = None if task.at == LATEST else task.at
-        if (recovery := log_catalog.choose_recovery(source.log, moment)) is None:
-            raise restore_choice.build_refusal([source], moment or 0.0)
-        return Selection(recovery=recovery)
+        return select_log(_choose_only_log(task, sources, max(usable)))
     last_id = max(snapshots, key=restore_choice.rank_backup).id if snapshots else ""
     goal = restore_choice.Goal(
         service=task.service,
         known=Lineage(generation=max(usable), base_backup=last_id, has_turns=True),
         backup_id=task.backup_id,
         at=task.at,
+        is_lost=task.lost_generation is not None,
         first_backup=last_id,
     )
-    chosen = restore_choice.choose([source], goal)
+    chosen = restore_choice.choose(sources, goal)
     if chosen.is_short and task.at != LATEST and not task.allows_differences:
         reached = describe_moment(chosen.database_moment)
         cause = f"needs PostgreSQL's log, which is only archived until {reached}"
         raise ConflictError(f"backup {chosen.backup.id}", cause, next="to accept that: --partial")
     if chosen.log is not None:
-        return Selection(recovery=chosen.log.recovery)
+        return select_log(chosen.log)
     return Selection(
         backup=chosen.earlier_dump or chosen.backup, later=None if task.kind else chosen.later
     )
+
+
+def _choose_only_log(
+    task: Stage, sources: Sequence[restore_choice.Source], generation: int
+) -> restore_choice.ChosenLog:
+    moment = None if task.at == LATEST else task.at
+    if moment is None:
+        is_lost = task.lost_generation is not None
+        log = restore_choice.find_log_end(sources, generation, is_lost=is_lost)
+    else:
+        log = restore_choice.find_log_at(sources, moment)
+    if log is None:
+        raise restore_choice.build_refusal(sources, moment or 0.0)
+    return log
+
+
+def _find_copied_log(task: Stage, repositories: Repositories) -> Repositories | None:
+    if task.lost_generation is None or task.kind != "postgresql" or repositories.backups.is_local:
+        return None
+    place = get_place(task) if task.source is None else task.source.place
+    return open_copied_log(task.service, place, repositories)
+
+
+def _list_copied_entries(task: Stage, repositories: Repositories) -> list[LogEntry]:
+    try:
+        copied = _find_copied_log(task, repositories)
+        return [] if copied is None else copied.list_entries()
+    except SteadError as error:  # The location has all but the last minute.
+        say(f"this host's copy of the log is left out: {error}")
+        return []
 
 
 def _select_extracted(task: Stage, repositories: Repositories) -> Selection | None:
@@ -336,7 +396,7 @@ def _choose(
         snapshots = repositories.list_snapshots()
         has_log = task.kind == "postgresql" and (source is not None or not task.is_separate)
         entries = repositories.list_entries() if has_log else []
-        selection = select(task, snapshots, entries)
+        selection = select(task, snapshots, entries, _list_copied_entries(task, repositories))
         if is_own:
             return selection, _find_newest_generation(snapshots, entries)
     return selection, _read_own_generation(task)  # Those of a source mean nothing here.
@@ -363,13 +423,11 @@ def preview_stage(task: PreviewStage) -> RestorePoint | None:
 
 
 def stage(task: Stage) -> RestorePoint | None:
-    data, place = open_data_set(task), get_place(task)
+    data = open_data_set(task)
     if is_undo_id(task.backup_id):
         point = replaced_data.stage(task, data)
         return msgspec.structs.replace(point, newest_generation=_read_own_generation(task))
-    if task.login is not None:
-        with suppress(SteadError):  # The location has what the archiver has saved so far.
-            ServiceArchiveHost(data, place, 0, task.login).save_spool(place)
+    _save_last_commits(task)
     with _open_repositories(task) as repositories:
         return _stage_from(task, data, repositories)
 
@@ -388,7 +446,8 @@ def _stage_from(task: Stage, data: DataSet, opened: Repositories) -> RestorePoin
     if selection.recovery is not None:
         if task.kind != "postgresql":
             raise _build_other_kind_error(task.service)
-        area = replace(area, log=(repositories.log, selection.recovery))
+        copied = _find_copied_log(task, repositories) if selection.is_copied else None
+        area = replace(area, log=((copied or repositories).log, selection.recovery))
     if task.dry_run:
         return describe_files(point, task, selection)
     directory = data.locate(task.service)

@@ -23,7 +23,7 @@ from supervisor.backups.backup_manifest import APPLICATION
 from supervisor.backups.backup_subject import Subject
 from supervisor.backups.data_set import DataSet
 from supervisor.backups.database_backups import sqlite
-from supervisor.backups.log_archive.archiver import Archiver, Pace
+from supervisor.backups.log_archive.archiver import DEFAULT_PACE, Archiver, Pace
 from supervisor.backups.log_rules import FLEET_SAVE_S, ServerAddress
 from supervisor.backups.restic import CHECKPOINT_TAG, INTERIM_TAG, OWNER_TAG, Repository
 from supervisor.backups.worker.task_data_set import (
@@ -37,14 +37,15 @@ from supervisor.model.backups.backup_location import DEFAULT_LOCATION
 from supervisor.model.backups.backup_state import HOST_PLACE, BackupState
 from supervisor.model.backups.generations import format_generation
 from supervisor.model.backups.log_state import LEASE_FILE
+from supervisor.model.backups.source_paths import PROJECT_SUFFIX
 from supervisor.model.backups.tasks import ArchiveLog, BackUp
 
 # Each save is a snapshot, so the superseded ones expire sooner than in a project.
-PACE: Final = Pace(
+FLEET_PACE: Final = Pace(
     reading_s=0.9, save_s=FLEET_SAVE_S, retention_s=600.0, grace_s=600.0, prune_s=3600.0
 )
-# A copy host restores from its own spool too, so it can save less often.
-COPY_PACE: Final = Pace(counts_spool=True)
+# In a directory on the host's own disk, the log is no safer than in the spool.
+OWN_DISK_PACE: Final = Pace(counts_spool=True)
 TRIALS_DIR: Final = ".trials"  # No service can have this name.
 
 
@@ -160,5 +161,14 @@ def archive_log(task: ArchiveLog, stop: threading.Event) -> None:
 
     host = ServiceArchiveHost(open_data_set(task), get_place(task), task.generation, task.login)
     lease_file = host.directory / LEASE_FILE if task.has_lease else None
-    pace = COPY_PACE if task.remote_release else PACE
-    Archiver(host, find_server, pace, lease_file).run(stop)
+    Archiver(host, find_server, choose_pace(task), lease_file).run(stop)
+
+
+def choose_pace(task: ArchiveLog) -> Pace:
+    """Return how often the log is saved. A project leaves the last seconds to its copy host."""
+    place = get_place(task)
+    if task.remote_release:
+        return OWN_DISK_PACE
+    if not place.endswith(PROJECT_SUFFIX):
+        return FLEET_PACE
+    return OWN_DISK_PACE if place.startswith(f"{DEFAULT_LOCATION}/") else DEFAULT_PACE

@@ -30,7 +30,7 @@ from supervisor.backups.worker import combined_backups
 from supervisor.backups.worker.task_data_set import store_sftp_login
 from supervisor.client.local_root import ROOT
 from supervisor.model.backups.backup_state import HOST_KEY_FILE, HOST_PLACE
-from supervisor.model.backups.source_paths import locate_repository
+from supervisor.model.backups.source_paths import locate_copies, locate_repository
 from supervisor.model.backups.tasks import Access, BackupSource, get_private_dir
 
 
@@ -41,6 +41,7 @@ class Repositories(Struct, frozen=True):
     until: float = 0.0
     since: float = 0.0
     uses_log: bool = True  # False for any other service than PostgreSQL in a combined backup.
+    is_combined: bool = False
 
     @property
     def log(self) -> LogRepository:
@@ -61,7 +62,9 @@ class Repositories(Struct, frozen=True):
         """Return the project's combined backups beside these, if they have a part for a service."""
         if (repository := combined_backups.locate_beside(self.backups)) is None:
             return None
-        combined = Repositories(repository, uses_log=service.endswith("-postgresql"))
+        combined = Repositories(
+            repository, uses_log=service.endswith("-postgresql"), is_combined=True
+        )
         if not (snapshots := combined.list_snapshots()):
             return None
         newest = max(snapshots, key=rank_backup)
@@ -103,6 +106,17 @@ def save_copied_log(service: str, repositories: Repositories) -> None:
         address = locate_repository(ROOT, BackupSource(service=service, place=chain.place))
         if address == repositories.backups.address:
             spool.save(chain, repositories.log)
+
+
+def open_copied_log(service: str, place: str, remote: Repositories) -> Repositories | None:
+    """Return the archive in which this host may have received the log of a remote location."""
+    source = BackupSource(service=service, place=locate_copies(place))
+    own = replace(remote.backups, address=locate_repository(ROOT, source), credentials={})
+    if remote.is_combined:
+        combined = combined_backups.locate_beside(own)
+        return None if combined is None else Repositories(combined)
+    save_copied_log(service, Repositories(own))
+    return Repositories(own)
 
 
 @contextmanager

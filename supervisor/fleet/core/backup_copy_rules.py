@@ -3,12 +3,14 @@
 Backups in a directory are lost with the host that writes them, the *writer*. A *copy host* keeps
 each of them in the same directory on its own disk, where it can restore them like its own.
 
-- The copy hosts are listed hosts with the declared role, because they need the service's key.
+- The copy hosts are listed hosts with the declared role, because they need the service's key. The
+  declaration has their order of preference.
 - A service on one host has one copy host. A service on several hosts has two, because either of
   them may be its writer.
 - If each host has separate data, nothing is copied.
 - A copy host that runs a client of a single PostgreSQL server also receives its log. The server
   admits no other hosts.
+- A remote location outlives the writer, so a copy host then receives only that log.
 """
 
 from __future__ import annotations
@@ -22,9 +24,17 @@ from supervisor.fleet.core.data_reports import HeldCopy
 from supervisor.fleet.core.declaration import Declaration, DeclaredData
 from supervisor.model.backups.copy_state import RECORDING_DELAY_S, STREAM_LAG_S, CopyState
 from supervisor.model.backups.log_state import LogState
+from supervisor.model.backups.source_paths import is_on_hosts
 from supervisor.model.spec.spec import Topology
 
 PROBLEM_GRACE_S: Final = 90.0  # A restart of either host interrupts a copy.
+
+
+def list_candidates(declaration: Declaration) -> list[str]:
+    """Return the entries of the hosts that may keep a copy, the preferred ones first."""
+    role, order = declaration.backups.copy_role, declaration.backups.copy_order
+    entries = sorted(entry for entry, host in declaration.hosts.items() if role in host.roles)
+    return [entry for entry in dict.fromkeys((*order, *entries)) if entry in entries]
 
 
 def choose_copy_hosts(declaration: Declaration, service: str) -> list[str]:
@@ -32,8 +42,9 @@ def choose_copy_hosts(declaration: Declaration, service: str) -> list[str]:
     backups, declared = declaration.backups, declaration.services.get(service)
     if not backups.copy_role or declared is None or service not in backups.services:
         return []
-    hosts = [host for _, host in sorted(declaration.hosts.items()) if host.member_id]
-    candidates = [host.member_id for host in hosts if backups.copy_role in host.roles]
+    hosts = [host for host in declaration.hosts.values() if host.member_id]
+    member_ids = (declaration.hosts[entry].member_id for entry in list_candidates(declaration))
+    candidates = list(filter(None, member_ids))
     own = [host.member_id for host in hosts if not set(host.roles).isdisjoint(declared.roles)]
     if len(own) <= 1:
         return [member_id for member_id in candidates if member_id not in own][:1]
@@ -61,9 +72,9 @@ def describe_copy(backups: CopyState, log: LogState, now_s: float) -> HeldCopy:
     return replace(copy, log_until=log.until)
 
 
-def needs_dump(copies: Iterable[HeldCopy]) -> bool:
+def needs_dump(place: str, copies: Iterable[HeldCopy]) -> bool:
     """Return whether a copy host could not restore a backup that relies on the log."""
-    return not all(copy.is_streaming or copy.is_shared for copy in copies)
+    return is_on_hosts(place) and not all(copy.is_streaming or copy.is_shared for copy in copies)
 
 
 def find_lasting_problem(copy: HeldCopy, now_s: float) -> str:

@@ -188,7 +188,8 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
             a rotation gives it a new name.
         services: The services that are backed up to `place`.
         is_declined: Whether the file has turned all backups off.
-        copy_role: The role of the hosts that keep a copy, if `place` is a directory.
+        copy_role: The role of the hosts that keep a copy (see backup_copy_rules.py).
+        copy_order: The entries of those hosts, the preferred ones first. Empty means by name.
     """
 
     place: str = ""
@@ -198,6 +199,7 @@ class DeclaredBackups(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: tuple[str, ...] = ()
     is_declined: bool = False
     copy_role: str = ""
+    copy_order: tuple[str, ...] = ()
 
 
 class DeclaredReboots(Struct, frozen=True, kw_only=True, omit_defaults=True):

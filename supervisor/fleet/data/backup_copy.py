@@ -3,6 +3,7 @@
 core/backup_copy_rules.py defines the terms. When the writer reports a new backup, this host
 publishes a request. The writer responds with an *offer* (see backup_offers.py), and a worker
 fetches what this host lacks. The log comes directly from the server, into an archive of its own.
+That archive is all that this host keeps if the backups are at a remote location.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from supervisor.fleet.data.ring_view import RingView
 from supervisor.fleet.data.worker_tasks import Activity, run_task
 from supervisor.model.backups.copy_state import COPY_STATE_FILE, CopyState
 from supervisor.model.backups.log_state import LOG_STATE_FILE, LogState
-from supervisor.model.backups.source_paths import locate_repository
+from supervisor.model.backups.source_paths import is_on_hosts, locate_copies, locate_repository
 from supervisor.model.backups.tasks import (
     ArchiveLog,
     BackupSource,
@@ -106,23 +107,26 @@ class BackupCopy:
             self.stop()
             self.report, self._followed = None, 0.0
             return inf
-        state, log_offer = self._read_copy_state(view), None
-        if (writer := _find_writer(view)) is None:
-            self._copying.cancel()
+        log = _read_state(self._directory / LOG_STATE_FILE, LogState)
+        writer, copies_backups = _find_writer(view), is_on_hosts(view.backup_place)
+        if copies_backups:
+            state = self._read_copy_state(view)
         else:
+            state = CopyState(place=locate_copies(view.backup_place), generation=log.generation)
+        if writer is not None and copies_backups:
             self._step_copying(view, *writer, state)
-            # The first copy tells whether the directory is shared, and has an archive already.
-            is_own_directory = bool(state.place) and not state.is_shared
-            can_receive = backup_copy_rules.can_receive_log(
-                view.declaration, self._name, view.own_id
-            )
-            log_offer = writer[1].log_offer if is_own_directory and can_receive else None
+        else:
+            self._copying.cancel()
+        # The first copy tells whether a directory is shared, and has an archive already.
+        is_own_directory = bool(state.place) and not state.is_shared
+        can_receive = backup_copy_rules.can_receive_log(view.declaration, self._name, view.own_id)
+        log_offer = writer[1].log_offer if writer and is_own_directory and can_receive else None
         if log_offer is None:
             self._archiver.cancel()
         else:
             inputs = (view.backup_place, log_offer)
             self._archiver.ensure(inputs, partial(self._archive, view, log_offer))
-        self.report = self._build_report(state, wants_log=log_offer is not None)
+        self.report = self._build_report(state, log, wants_log=log_offer is not None)
         times = [self._copying.retry_at, self._archiver.retry_at]
         if log_offer is not None or self.report.is_streaming:
             times.append(clock.now() + LOG_POLL_S)
@@ -147,8 +151,8 @@ class BackupCopy:
         is_present = state.is_shared or has_repository(self._host.root, self._name, state.place)
         return state if is_present else CopyState()
 
-    def _build_report(self, state: CopyState, *, wants_log: bool) -> HeldCopy:
-        log, now_s = _read_state(self._directory / LOG_STATE_FILE, LogState), clock.wall()
+    def _build_report(self, state: CopyState, log: LogState, *, wants_log: bool) -> HeldCopy:
+        now_s = clock.wall()
         copy = backup_copy_rules.describe_copy(state, log, now_s)
         problem = self._copying.problem
         is_catching_up = log.is_saving_base and not log.problem
@@ -196,10 +200,11 @@ class BackupCopy:
         host, spec, release = self._host, view.declared.parse(), Ident.parse(offer.release)
         if host.installed_packages.find(release) is None:  # It has the programs for the log.
             await host.depots.install(spec.url, release, channel=spec.channel, say=ignore)
+        location = read_location(host, view.declaration.backups, self._name)
         task = ArchiveLog(
             service=self._name,
             kind="postgresql",
-            location=read_location(host, view.declaration.backups, self._name),
+            location=replace(location, place=locate_copies(location.place)),
             generation=offer.generation,
             login=ServerLogin(host=offer.ip, port=offer.port, password=""),
             remote_release=offer.release,

@@ -521,7 +521,7 @@ class ServiceBackups:
             test=test,
             may_expire=may_expire,
             is_interim=is_interim,
-            needs_dump=backup_copy_rules.needs_dump(view.read_copies().values()),
+            needs_dump=backup_copy_rules.needs_dump(location.place, view.read_copies().values()),
             saved=state.saved,
             saved_generation=state.generation,
             tested=state.tested,

@@ -39,15 +39,22 @@ from supervisor.fleet.data.messages import (
     InspectBackups,
     ListServiceBackups,
     ReadBackupSettings,
+    SurveyCopySpace,
 )
 from supervisor.fleet.data.ring_view import RingView
-from supervisor.fleet.data.source_handlers import complete_source, read_own_access
+from supervisor.fleet.data.source_handlers import (
+    complete_source,
+    include_last_commits,
+    read_own_access,
+)
 from supervisor.fleet.data.worker_tasks import run_task
 from supervisor.model.backups.tasks import (
     BackupContents,
     BackupSource,
     Catalog,
+    CopySpace,
     ListBackups,
+    MeasureCopySpace,
     NewestBackup,
     PreviewStage,
     ReadNewestBackup,
@@ -125,13 +132,21 @@ async def await_copies(
 
 
 @handler()
+async def survey_copy_space(host: Host, request: SurveyCopySpace, _: ProgressCallback) -> CopySpace:
+    names = list(map(validate_service_name, request.services))
+    # A share may hang, and its files need no room on this host.
+    local = [name for name in names if not host.parts[DataKeeper].is_shared(name)]
+    task = MeasureCopySpace(service=min(names, default=""), services=local, place=request.place)
+    return await run_task(host, task)
+
+
+@handler()
 async def list_backups(host: Host, request: ListServiceBackups, _: ProgressCallback) -> Catalog:
     view = require_backups(host, request.service)
     location = read_location(host, view.declaration.backups, request.service)
     owner = checkpoints.read_current(view).owner
-    return await run_task(
-        host, ListBackups(service=request.service, location=location, owner=owner)
-    )
+    task = ListBackups(service=request.service, location=location, owner=owner)
+    return await run_task(host, include_last_commits(host, task, location.place))
 
 
 @handler()
@@ -164,6 +179,8 @@ async def choose_recovery(host: Host, request: ChooseRecovery, _: ProgressCallba
         service=name, place=location.place, key=location.key, access=location.access
     )
     is_latest = not request.backup_id and request.at is None
+    view = host.parts[DataKeeper].read_view(name)
+    generation = (view.known or FIRST_GENERATION).number
     task = Stage(
         service=name,
         kind=request.kind,
@@ -172,13 +189,13 @@ async def choose_recovery(host: Host, request: ChooseRecovery, _: ProgressCallba
         allows_differences=request.allows_differences,
         dry_run=True,
         source=complete_source(host, source),
+        lost_generation=generation,
     )
     if (point := await run_task(host, PreviewStage(service=name, wish=task))) is None:
         raise NotFoundError(name, "has no backup", next="stead backup --list")
     if not request.dry_run:
-        view = host.parts[DataKeeper].read_view(name)
         choice = RecoveryChoice(
-            generation=(view.known or FIRST_GENERATION).number,
+            generation=generation,
             backup_id=request.backup_id,
             at=request.at,
             allows_differences=request.allows_differences,

@@ -8,6 +8,7 @@ from supervisor.model.backups.tasks import (
     BackupContents,
     BackupSource,
     Catalog,
+    CopySpace,
     Location,
     NewestBackup,
     RestorePoint,
@@ -37,6 +38,13 @@ class AwaitBackupCopies(Request[dict[str, str]], tag="data copies", kw_only=True
     saved: float
     hosts: list[str]
     wait_s: Duration
+
+
+class SurveyCopySpace(Request[CopySpace], tag="data copy space", kw_only=True):
+    """Measure these services' data, and the room for copies. This needs the control socket."""
+
+    services: list[str]
+    place: str
 
 
 class ListServiceBackups(Request[Catalog], tag="data backups", kw_only=True):

@@ -617,7 +617,12 @@ class ServiceData:
     async def _restore_newest(self, view: RingView, seen: Situation) -> None:
         reports = view.read_all_reports(self._name).values()
         has_backups = any(item.backup and item.backup.state.saved for item in reports)
-        task = replace(self._build_stage(view, seen.kind), at=inf, has_own_backups=has_backups)
+        task = replace(
+            self._build_stage(view, seen.kind),
+            at=inf,
+            has_own_backups=has_backups,
+            lost_generation=(seen.known or FIRST_GENERATION).number,
+        )
         known, choice = seen.known, view.records.get(self._name).find_recovery(seen.known)
         if choice is not None:
             task = replace(task, allows_differences=choice.allows_differences)

@@ -33,6 +33,7 @@ from supervisor.backups.log_catalog import LOG_SUFFIX
 from supervisor.base import clock
 from supervisor.base.control.client import ProgressCallback
 from supervisor.fleet.core.declaration import FormerName
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.service_backup_record import ServiceRecord
 from supervisor.fleet.data.backup_scheduler import read_location
 from supervisor.fleet.data.keeper import DataKeeper
@@ -107,6 +108,19 @@ def complete_source(host: Host, source: BackupSource) -> BackupSource:
     return source
 
 
+def include_last_commits(host: Host, task: ListBackups, place: str) -> ListBackups:
+    """Let a listing first save the log of a project's PostgreSQL, whose archive lags behind."""
+    keeper, name = host.parts[DataKeeper], task.service
+    view, service = keeper.read_view(name), host.services.get(name)
+    if service is None or view.declaration.owner == FLEET_FILE or place != view.backup_place:
+        return task
+    backups = keeper.find(name).backups
+    if not backups.is_responsible or (login := backups.find_archive_login(view, service)) is None:
+        return task
+    location = read_location(host, view.declaration.backups, name)
+    return replace(task, kind="postgresql", location=location, login=login)
+
+
 @handler()
 async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> SourceContents:
     source, name = request.source, validate_service_name(request.source.service)
@@ -131,7 +145,8 @@ async def list_source(host: Host, request: ListSource, _: ProgressCallback) -> S
         # that only if this host has written backups there; a shared one is read on another host.
         needs_key = not is_directory or (has_made_backups and bool(repository_id))
         return SourceContents(repository_id=repository_id, needs_key=needs_key)
-    catalog = await run_task(host, ListBackups(service=name, source=source))
+    task = include_last_commits(host, ListBackups(service=name, source=source), source.place)
+    catalog = await run_task(host, task)
     contents = SourceContents(catalog=catalog, repository_id=repository_id)
     if request.reads_names and (record := await _read_record(host, source, catalog)) is not None:
         names = (FormerName(source.service, since=record.named_at), *record.former_names)
@@ -253,7 +268,8 @@ async def adopt_transfer(host: Host, request: AdoptTransfer, _: ProgressCallback
     source = locate_repository(host.root, transfer)
     target = locate_repository(host.root, BackupSource(service=name, place=request.place))
     with translate_os_errors(Path(target)):
-        if await asyncio.to_thread(read_repository_id, target):
+        has_backups = await asyncio.to_thread(Path(source).exists)  # It may have only the log.
+        if has_backups and await asyncio.to_thread(read_repository_id, target):
             await run_task(host, MergeBackups(service=name, source=transfer, place=request.place))
         else:
             await asyncio.to_thread(_move_repository, Path(source), Path(target))

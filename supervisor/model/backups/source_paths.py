@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from hart.root import Root
-from supervisor.model.backups.backup_location import BackupPlace
+from supervisor.model.backups.backup_location import DEFAULT_LOCATION, BackupPlace
 from supervisor.model.backups.backup_state import HOST_PLACE, HOST_REPOSITORY
 from supervisor.model.backups.tasks import BackupSource, get_private_dir
 
@@ -34,6 +34,11 @@ def name_combined_repository(directory: str) -> str:
 def is_on_hosts(place: str) -> bool:
     """Return whether each host may see other backups at a place."""
     return place == HOST_PLACE or BackupPlace.parse(place).kind == "folder"
+
+
+def locate_copies(place: str) -> str:
+    """Return the directory in which a copy host keeps what it has of the backups at a place."""
+    return place if is_on_hosts(place) else f"{DEFAULT_LOCATION}/{place.rpartition('/')[2]}"
 
 
 def locate_repository(root: Root, source: BackupSource) -> str:

@@ -203,6 +203,21 @@ class CopyBackups(Task[None], frozen=True, kw_only=True):
     generation: int
 
 
+class CopySpace(Struct, frozen=True, kw_only=True):
+    """The bytes of a host's data, of its backups or copies, and of the free space for more."""
+
+    data_bytes: int = 0
+    backup_bytes: int = 0
+    spare_bytes: int = 0
+
+
+class MeasureCopySpace(Task[CopySpace], frozen=True, kw_only=True):
+    """Measure the data of `services`, and the directory for copies of the backups at `place`."""
+
+    services: list[str]
+    place: str
+
+
 class MergeBackups(Task[None], frozen=True, kw_only=True):
     """Add the backups in `source` to those at `place`, which have the same key."""
 
@@ -239,6 +254,9 @@ class Catalog(Struct, frozen=True, kw_only=True):
 
 class ListBackups(Task[Catalog], frozen=True, kw_only=True):
     source: BackupSource | None = None  # It replaces the location.
+    login: ServerLogin | None = (
+        None  # With this, the running server's last commits are saved first.
+    )
 
 
 class ReadNewestBackup(Task[NewestBackup | None], frozen=True, kw_only=True):
@@ -322,6 +340,7 @@ class Stage(Task[RestorePoint | None], frozen=True, kw_only=True):
     login: ServerLogin | None = None  # With this, the running server's last commits are saved too.
     source: BackupSource | None = None  # The data comes from there, instead of the location.
     has_own_backups: bool = False  # Whether those from before a project's conversion are outdated.
+    lost_generation: int | None = None  # If set, the log that a copy host has of it counts too.
 
 
 class PreviewStage(Task[RestorePoint | None], frozen=True, kw_only=True):
@@ -428,6 +447,7 @@ AnyTask = (
     | ArchiveLog
     | ServeBackups
     | CopyBackups
+    | MeasureCopySpace
     | MergeBackups
     | FetchLog
     | ReadUsage

@@ -198,6 +198,30 @@ def test_restore_from_bucket_loses_at_most_one_minute(ann: Laptop, lab: Lab) -> 
     assert measure_loss(lab, new_host, acknowledged) <= 60
 
 
+def test_the_copy_host_has_the_last_writes_that_a_bucket_lacks(ann: Laptop, lab: Lab) -> None:
+    data_host, copy_host, new_host = lab.boot(3)
+    ann.env |= ACCESS_KEYS | BACKUP_KEY
+    location = f'backup-to = "{lab.create_bucket("backups")}/all"\n'
+    deploy(ann, lab, [data_host, copy_host], location)
+    ann.stead("backup")
+    await_archive(lab, copy_host)
+    streamed = {"data": "postgresql", "copy": copy_host, "saved_until": None, "loss_s": 2}
+    until(
+        "the status counts the copy host",
+        lambda: streamed in ann.json("status", code=None)["data_at_risk"],
+        within_s=90,
+        interval_s=5,
+    )
+    with write_continuously(ann, data_host) as acknowledged:
+        lab.power_off(data_host)
+    lab.point_dns(DOMAIN, new_host, copy_host)
+
+    ann.stead("restore", *format_host_options([new_host, copy_host]), "--yes")
+
+    assert measure_loss(lab, new_host, acknowledged) <= 2
+    await_archive(lab, copy_host)
+
+
 def restore_between_commits(ann: Laptop, lab: Lab, host: str) -> None:
     """Check that `--at` restores exactly the rows that were committed before that time."""
     await_archive(lab, host)

@@ -57,8 +57,9 @@ def test_separate_data_is_not_copied():
 def test_a_host_without_a_client_gets_dumps_instead_of_the_log():
     assert can_receive_log(declare(), "db", "b")
     assert not can_receive_log(declare(), "db", "d")
-    assert needs_dump([HeldCopy()])
-    assert not needs_dump([HeldCopy(is_streaming=True)])
+    assert needs_dump(PLACE, [HeldCopy()])
+    assert not needs_dump(PLACE, [HeldCopy(is_streaming=True)])
+    assert not needs_dump("s3://bucket/shop.fleet", [HeldCopy()])
 
 
 @pytest.mark.parametrize(

@@ -62,9 +62,7 @@ class BackedUpShop:
         if any("db" in roles for roles in self.hosts.values()):
             services[SERVER] = {"ident": str(self.server), "roles": ["db"]}
         settings = {"backup-to": self.location, "isolate": False, "private-network": False}
-        settings["certificates"] = "none"
-        if self.location == DEFAULT_LOCATION:
-            settings["backup-copy-role"] = "web"
+        settings |= {"certificates": "none", "backup-copy-role": "web"}
         return {"fleet": settings, "hosts": self.hosts, "service": services}
 
     def up(self, code=0, owner="shop"):

@@ -97,3 +97,29 @@ def test_without_a_log_a_moment_gets_the_last_dump():
     assert restore([dump, later], at=250.0).backup_id == dump.id
     with pytest.raises(NotFoundError):
         restore([later], at=250.0)
+
+
+@pytest.mark.parametrize("snapshots", [[], [build_backup(1)]])
+@pytest.mark.parametrize(
+    ("copied", "at", "is_copied"),
+    [
+        (build_chain("copy", 60, 240), LATEST, True),
+        (build_chain("copy", 60, 195), LATEST, True),  # It has more than it has recorded.
+        (build_chain("copy", 60, 150), LATEST, False),
+        (build_chain("namesake", 60, 240, LATER), LATEST, False),
+        (build_chain("copy", 60, 240), 150.0, False),
+        (build_chain("copy", 60, 240), 230.0, True),
+    ],
+)
+def test_the_copied_log_is_used_if_it_reaches_further(snapshots, copied, at, is_copied):
+    task = Stage(service="db", at=at, lost_generation=0)
+    selection = select(task, snapshots, build_chain("location", 50, 200), copied)
+    assert selection.is_copied == is_copied
+    assert selection.recovery.base.chain == ("copy" if is_copied else "location")
+
+
+def test_the_copied_log_may_have_a_generation_that_the_location_lacks():
+    task = Stage(service="db", at=LATEST, lost_generation=LATER)
+    copied = build_chain("copy", 210, 300, LATER)
+    selection = select(task, [build_backup(1)], build_chain("location", 50, 200), copied)
+    assert (selection.is_copied, selection.recovery.generation) == (True, LATER)

@@ -14,7 +14,7 @@ from supervisor.backups.worker import saving, task_data_set
 from supervisor.backups.worker.saving import prepare_repository
 from supervisor.base import clock
 from supervisor.model.backups.backup_state import BackupState
-from supervisor.model.backups.tasks import BackUp, Location, SavedGroup
+from supervisor.model.backups.tasks import ArchiveLog, BackUp, Location, SavedGroup, ServerLogin
 
 
 def is_created(address, directory, *, was_used):
@@ -143,3 +143,20 @@ def test_a_restore_of_the_project_lets_all_its_services_start_a_repository(
     back_up_after_another_host(location / "shop.project", project_generation=20270101000000)
 
     assert (location / "shop.project/notes/config").exists()
+
+
+@pytest.mark.parametrize(
+    ("place", "save_s", "counts_spool"),
+    [
+        ("s3://bucket/shop.fleet", 2, False),
+        ("s3://bucket/shop.project", 25, False),
+        ("/mnt/nfs/shop.project", 25, False),
+        ("/var/backups/stead/shop.project", 25, True),
+    ],
+)
+def test_a_project_saves_its_log_less_often_than_a_fleet(place, save_s, counts_spool):
+    location = Location(place=place, key="key", access="{}")
+    login = ServerLogin(host="127.0.0.1", port=5432, password="")
+    task = ArchiveLog(service="db", location=location, generation=0, login=login)
+    pace = saving.choose_pace(task)
+    assert (pace.save_s, pace.counts_spool) == (save_s, counts_spool)

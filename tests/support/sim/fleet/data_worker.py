@@ -86,7 +86,7 @@ class DataWorker:
         self._fleet, self._ids = fleet, (f"{number:08x}" for number in count(1))
         self._copies, self._servers, self._extracts = {}, {}, {}
         self.backups, self.problem, self.shares = {}, "", Shares()
-        self.idle_servers, self.local_places = set(), set()
+        self.idle_servers, self.local_places, self.full_hosts = set(), set(), set()
 
     async def run_task(self, _, task, say=ignore):
         machine = get_loop().machine
@@ -99,6 +99,8 @@ class DataWorker:
                 self._servers.pop(name)
         if isinstance(task, tasks.ReadUsage):
             return DatabaseUsage(has_data=task.service not in self.idle_servers, has_clients=False)
+        if isinstance(task, tasks.MeasureCopySpace):
+            return tasks.CopySpace(spare_bytes=0 if machine.name in self.full_hosts else 10**9)
         if isinstance(task, tasks.ArchiveLog):
             await asyncio.Event().wait()
         await asyncio.sleep(self._fleet.world.rng.uniform(*TASK_S))
