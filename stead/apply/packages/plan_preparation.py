@@ -23,6 +23,7 @@ from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.plan.ring_state import RingState
 from steadlib.cli.console import say, warn
 from steadlib.errors import NotFoundError, UnavailableError
+from supervisor.fleet.core.owners import FLEET_FILE
 
 JobFactory = Callable[[str], BuildJob]  # It takes the name of a service.
 
@@ -45,8 +46,22 @@ def refresh_runtimes(
         should_rebuild = not (is_dry_run or plan.is_shipped)
         job = create_job(name)
         packages = _list_packages(job, release)
+        if plan.is_shipped and _is_debian_server(fleet, packages):
+            continue  # `rebuild_server` checks it.
         if _check_packages(job, packages, sandbox=sandbox, should_rebuild=should_rebuild):
             yield name
+
+
+def keeps_debian_packages(job: BuildJob, release: str) -> bool:
+    """Return whether a project's server gets its updates from Debian or Ubuntu.
+
+    Its shipped plan takes the server from conda-forge, which has other libraries and patches.
+    """
+    return _is_debian_server(job.fleet, _list_packages(job, release))
+
+
+def _is_debian_server(fleet: FleetFile, packages: list[IncludedPackage]) -> bool:
+    return fleet.owner != FLEET_FILE and not any(package.conda_files for package in packages)
 
 
 def rebuild_server(job: BuildJob, release: str, *, has_older_plan: bool, sandbox: bool) -> str:

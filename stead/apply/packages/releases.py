@@ -205,10 +205,9 @@ class ReleaseFinder:
                 self._refresh_locked_servers()
 
     def _refresh_locked_servers(self) -> None:
-        """Update a project's servers whose shipped plans have lock files, such as Redis."""
+        """Update a project's servers that their shipped plans cannot update, such as Redis."""
         for name, release in self._state.fleet.declaration.list_built_releases().items():
-            plan = self._fleet.plans.get(name)
-            if plan is None or not plan.is_shipped or plan.is_included:
+            if not self._is_locked_server(name, release):
                 continue
             recorded = self._find_recorded(name)
             is_current = recorded and recorded.local_hash == self._sources[name].local_hash
@@ -220,6 +219,18 @@ class ReleaseFinder:
             ):
                 self._outdated.add(name)
                 self._replacements[name] = replacement
+
+    def _is_locked_server(self, name: str, release: str) -> bool:
+        """Return whether a server's plan has a lock file, or its release is from Debian."""
+        plan = self._fleet.plans.get(name)
+        if plan is None or not plan.is_shipped:
+            return False
+        if not plan.is_included:
+            return True
+        has_same_version = self._find_recorded(name) is not None
+        return has_same_version and plan_preparation.keeps_debian_packages(
+            self._create_job(name), release
+        )
 
     def has_new_sources(self) -> bool:
         return any(self._find_recorded(name) is None for name in sorted(self._fleet.plans))
@@ -538,7 +549,8 @@ class ReleaseFinder:
 
     def _build(self, name: str, reason: str) -> Build | None:
         """Build and upload a plan, and return its record, or None in a dry run."""
-        held_packages = tuple(dict.fromkeys(self._list_holds(name)))
+        holds = () if name in self._replacements else self._list_holds(name)
+        held_packages = tuple(dict.fromkeys(holds))
         self._record_line(
             PlanLine("build", name, f"{reason}; plan: {self._fleet.plans[name].text}")
         )

@@ -83,7 +83,19 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
     ann.create("greeter", f'{FAST_ROLLOUT}backup-to = "{address}"\n')
     ann.commit("habitat/plan.toml", "overlap = true", 'data = ["app/uploads/"]')
     ann.stead("up", f"--host={old_host}")
-    ann.stead("set", "API_TOKEN", stdin="hunter2\n")
+
+    # A backup that is too old is replaced.
+    ann.stead("backup")
+    count, state_file = len(ann.json("backup", "--list")), f"{locate_private_dir()}/backup.json"
+    lab.run_checked(old_host, f"""sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' {state_file}""")
+    ann.stead("set", "API_TOKEN", stdin="hunter2\n")  # Any event makes the host read that file.
+    until(
+        "a regular backup is made",
+        lambda: len(ann.json("backup", "--list")) > count,
+        within_s=90,
+        interval_s=5,
+    )
+
     # Upload a SQLite database whose last transaction exists only in its write-ahead log.
     with closing(sqlite3.connect(tmp_path / "notes.db")) as notes:
         notes.executescript(
@@ -103,17 +115,6 @@ def test_files_and_sqlite_are_restored_from_sftp_server(
     ann.stead("backup")
     assert "last restore test" in ann.json("status")["backup"]
     first_id = ann.json("backup", "--list")[-1]["id"]
-
-    # A backup that is too old is replaced.
-    count, state_file = len(ann.json("backup", "--list")), f"{locate_private_dir()}/backup.json"
-    lab.run_checked(old_host, f"""sed -i 's/"saved": [0-9.]*/"saved": 1700000000/' {state_file}""")
-    ann.stead("set", "MOOD=calm")  # Any event makes the supervisor read that file.
-    until(
-        "a regular backup is made",
-        lambda: len(ann.json("backup", "--list")) > count,
-        within_s=90,
-        interval_s=5,
-    )
 
     lab.power_off(old_host)
     ann.commit()
