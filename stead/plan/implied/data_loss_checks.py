@@ -42,9 +42,12 @@ def _find_emptied_data(inputs: Inputs) -> Iterator[MissingLine]:
         name, service = status.service, fleet.services.get(status.service)
         if not status.emptied_on or service is None or service.data.is_disposable:
             continue
-        if name in fleet.restored_services:
-            continue
         hosts, is_project = status.emptied_on, fleet.owner != FLEET_FILE
+        if not inputs.hosts[name].isdisjoint(status.holders):  # No data moves from a leaving host.
+            staying = inputs.state.name_members(inputs.hosts[name])
+            hosts = [host for host in hosts if host in staying]
+        if not hosts or name in fleet.restored_services:
+            continue
         restoring = "run stead restore ID with an earlier backup" if is_project else "restore them"
         # The keys of stead.toml concern only the application.
         has_keys = not is_project or name == name_application(fleet.owner)

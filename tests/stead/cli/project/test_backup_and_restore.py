@@ -312,6 +312,19 @@ def test_emptied_data_stops_every_change_except_a_restore(project):
     assert list_data(project.host, "shop") == {"1"}
 
 
+def test_a_host_whose_files_were_deleted_can_leave(project):
+    project.hosts, project.application = {"h1": ["web"], "h2": ["web"]}, {"separate-data": True}
+    project.up()
+    project.write("1", host=1)
+    for path in list(get_data_dir(project.fleet.hosts[1], "shop").iterdir()):
+        path.unlink()
+    project.fleet.wait(60)
+    project.up(code=CONFLICT)
+
+    project.hosts = {"h1": ["web"]}
+    project.up()
+
+
 @pytest.mark.parametrize("location", [LOCATION, DEFAULT_LOCATION])
 def test_the_data_of_a_lost_host_needs_backups_elsewhere(project, environ, location):
     environ |= BACKUP_KEY
