@@ -54,6 +54,7 @@ from supervisor.fleet.core.project_history import Command
 from supervisor.fleet.messages import FleetState, GetFleet
 lazy from stead.cli.project.backing_up import back_up_before_upgrade
 lazy from stead.cli.project.data_move import bring_combined_backups
+lazy from stead.cli.project.deleted_backups import renew_deleted_repositories
 
 # What a command does once the hosts are set up. It returns the file and the options to apply.
 type Adjustment = Callable[
@@ -117,6 +118,7 @@ def deploy(
             options = replace(
                 options, clone=_accept_checkout(checkout, state, options, undo_policy)
             )
+            _repair_backups(target, state)
         clone = options.clone
         if hosts.keeps_releases:
             options, binds = _pin_running_releases(checkout, options, state, change.lost_data)
@@ -159,6 +161,12 @@ def deploy(
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
         return _build_result(checkout, fleet, deployed)
+
+
+def _repair_backups(target: Target, state: RingState) -> None:
+    if any(status.problem for status in state.fleet.data):
+        with suppress(SteadError):  # The deployment's verdict reports the backups that still fail.
+            renew_deleted_repositories(target.ring, target.machines.fleet, state)
 
 
 def _confirm_refresh(plan: FleetPlan, options: ApplyOptions) -> None:

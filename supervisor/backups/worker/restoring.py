@@ -182,7 +182,7 @@ def read_newest_backup(task: ReadNewestBackup) -> NewestBackup | None:
     with _borrow_data_set(task) as data:
         repository = data.open_repository(get_place(task))
         if not (snapshots := Repositories(repository).list_snapshots()):
-            if not (task.dry_run or repository.is_local):
+            if not task.dry_run and (task.may_create or not repository.is_local):
                 repository.create()
             if (combined := Repositories(repository).find_combined(task.service)) is None:
                 return None

@@ -127,10 +127,15 @@ def prepare_repository(repository: Repository, *, was_used: bool) -> None:
     if not (was_used and repository.is_local):
         repository.create()
     elif not Path(repository.address, "config").exists():
+        directory = Path(repository.address).parent
+        is_default = (
+            str(directory.parent) == DEFAULT_LOCATION and directory.suffix == PROJECT_SUFFIX
+        )
+        remedy = "run stead up" if is_default else "set backup-to to another location"
         raise NotFoundError(
             f"the backups in {repository.address}",
             "no longer exist",
-            next="mount their file system; if they are lost, set backup-to to another location",
+            next=f"mount their file system; if they are lost, {remedy}",
         )
 
 

@@ -168,7 +168,9 @@ async def inspect_backups(
 ) -> NewestBackup | None:
     name, location = validate_service_name(request.service), request.location
     location = replace(location, access=location.access or read_own_access(host, location.place))
-    task = ReadNewestBackup(service=name, location=location, dry_run=request.dry_run)
+    task = ReadNewestBackup(
+        service=name, location=location, dry_run=request.dry_run, may_create=request.may_create
+    )
     return await run_task(host, task)
 
 

@@ -101,6 +101,7 @@ class InspectBackups(Request[NewestBackup | None], tag="data inspect", kw_only=T
     service: str
     location: Location
     dry_run: bool = False
+    may_create: bool = False  # Whether a directory that lacks the repository gets a new one.
 
 
 class ChooseRecovery(Request[RestorePoint], tag="data recovery", kw_only=True):

@@ -267,6 +267,7 @@ class ReadNewestBackup(Task[NewestBackup | None], frozen=True, kw_only=True):
     """
 
     dry_run: bool
+    may_create: bool = False  # Whether a directory that lacks the repository gets a new one.
 
 
 class ReadSettings(Task[BackupContents], frozen=True, kw_only=True):

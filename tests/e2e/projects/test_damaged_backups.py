@@ -89,6 +89,13 @@ def test_damage_is_reported_until_restore_test_passes_and_local_copy_stays_intac
     assert read_note(lab, new_host) == "saved"
     ann.stead("backup")  # The corrupt upload still causes only a warning.
 
+    # A deleted repository is reported, until a deployment starts a new one.
+    lab.run_checked(new_host, "rm -r /var/backups/stead")
+    ann.stead("backup", code=Exit.SERVICE_FAILED)
+    ann.stead("up")
+    ann.stead("status")
+    assert ann.json("backup", "--list")
+
 
 def test_postgresql_restore_keeps_tls_and_partial_restore_skips_broken_parts(
     ann: Laptop, lab: Lab
