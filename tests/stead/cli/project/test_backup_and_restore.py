@@ -62,9 +62,7 @@ class BackedUpShop:
         if any("db" in roles for roles in self.hosts.values()):
             services[SERVER] = {"ident": str(self.server), "roles": ["db"]}
         settings = {"backup-to": self.location, "isolate": False, "private-network": False}
-        settings["certificates"] = "none"
-        if self.location == DEFAULT_LOCATION:
-            settings["backup-copy-role"] = "web"
+        settings |= {"certificates": "none", "backup-copy-role": "web"}
         return {"fleet": settings, "hosts": self.hosts, "service": services}
 
     def up(self, code=0, owner="shop"):
@@ -313,6 +311,19 @@ def test_emptied_data_stops_every_change_except_a_restore(project):
     project.run("restore", backup_id, "--yes")
 
     assert list_data(project.host, "shop") == {"1"}
+
+
+def test_a_host_whose_files_were_deleted_can_leave(project):
+    project.hosts, project.application = {"h1": ["web"], "h2": ["web"]}, {"separate-data": True}
+    project.up()
+    project.write("1", host=1)
+    for path in list(get_data_dir(project.fleet.hosts[1], "shop").iterdir()):
+        path.unlink()
+    project.fleet.wait(60)
+    project.up(code=CONFLICT)
+
+    project.hosts = {"h1": ["web"]}
+    project.up()
 
 
 @pytest.mark.parametrize("location", [LOCATION, DEFAULT_LOCATION])
