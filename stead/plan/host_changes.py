@@ -112,13 +112,14 @@ def list_host_findings(declaration: Declaration, state: RingState) -> list[Findi
     A *finding* is one such difference, for example a host that is unreachable or has not joined.
     """
     roles, is_first = assign_roles(declaration, state), not state.fleet.revision
+    published_roles = assign_roles(state.fleet.declaration, state)
     hosts = [
         replace(
             host,
             roles=sorted(roles[member_id]),
             # A host is current if it follows the latest revision. Before the first revision, no
-            # host can be behind.
-            is_current=host.is_current or is_first,
+            # host can be behind, and neither can a host that only now gets its roles.
+            is_current=host.is_current or is_first or not published_roles[member_id],
         )
         for member_id, host in state.members.items()
         if roles[member_id] or (host.services and host.is_reachable)

@@ -24,7 +24,7 @@ from stead.hosts.host import HostConnection
 from stead.hosts.login import Login
 from stead.hosts.replies import Artifact
 from stead.hosts.ssh import Ssh
-from steadlib.errors import UsageError
+from steadlib.errors import SteadError, UsageError
 
 
 class Archives(NamedTuple):
@@ -83,6 +83,7 @@ class BuildMachines(Struct, kw_only=True):
     build_environ: Mapping[str, str] = {}
     before_build: Callable[[], None] = lambda: None
     builders: dict[str, Agent] = field(default_factory=dict)  # By target.
+    failed_refreshes: dict[str, SteadError] = field(default_factory=dict)  # By service.
 
     @property
     def depot_url(self) -> str:

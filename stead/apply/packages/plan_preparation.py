@@ -21,7 +21,7 @@ from stead.hosts.plan_files import find_conda_lock
 from stead.hosts.replies import IncludedPackage, PackageUpdate
 from stead.missing_lines import MissingLine, refuse_missing_lines
 from stead.plan.ring_state import RingState
-from steadlib.cli.console import say, warn
+from steadlib.cli.console import say
 from steadlib.errors import NotFoundError, UnavailableError
 
 JobFactory = Callable[[str], BuildJob]  # It takes the name of a service.
@@ -52,18 +52,14 @@ def refresh_runtimes(
 def rebuild_server(job: BuildJob, release: str, *, has_older_plan: bool, sandbox: bool) -> str:
     """Build a server again in its version series, and return that release, or "" if it is current.
 
-    This does not use the shipped plan, whose lock file changes only with Stead.
+    This does not use the shipped plan, whose lock file changes only with Stead. Raise
+    UnavailableError if the server cannot be checked or built.
     """
     packages = _list_packages(job, release)
     for package in packages:
         package.has_older_plan |= has_older_plan
-    builder = job.open_builder((), (), sandbox=sandbox)
-    for update in builder.check_packages(packages, should_rebuild=True):
-        if not update.error:
-            return update.replacement
-        # This machine may be unable to build the series, which must not hold up other updates.
-        warn(f"{update.ident} cannot be refreshed: {update.error}")
-    return ""
+    updates = _check_packages(job, packages, sandbox=sandbox, should_rebuild=True)
+    return updates[0].replacement if updates else ""
 
 
 def _find_plan_lines(

@@ -212,12 +212,18 @@ class ReleaseFinder:
                 continue
             recorded = self._find_recorded(name)
             is_current = recorded and recorded.local_hash == self._sources[name].local_hash
-            if replacement := plan_preparation.rebuild_server(
-                self._create_job(name),
-                release,
-                has_older_plan=not is_current,
-                sandbox=self._options.sandbox,
-            ):
+            try:
+                replacement = plan_preparation.rebuild_server(
+                    self._create_job(name),
+                    release,
+                    has_older_plan=not is_current,
+                    sandbox=self._options.sandbox,
+                )
+            except SteadError as error:
+                # The command fails at its end, so that this does not hold up the other updates.
+                self._machines.failed_refreshes[name] = error
+                continue
+            if replacement:
                 self._outdated.add(name)
                 self._replacements[name] = replacement
 
@@ -431,7 +437,7 @@ class ReleaseFinder:
         # This Stead ships another version of the plan. A new release would restart a database, so
         # only a gain in safety is worth one.
         if self._fleet.plans[name].is_shipped and sources.local_hash != recorded.local_hash:
-            if self._options.refreshes:
+            if self._options.refreshes and name not in self._machines.failed_refreshes:
                 return self._build(name, "your Stead has another plan for it")
             if needs_durable_release(self._fleet, self._state, name):
                 return self._build(name, "its release cannot keep every write")

@@ -35,7 +35,7 @@ from stead.cli.project.leaving_data import accept_missing_data
 from stead.cli.project.overridden_variables import refuse_overridden_variables
 from stead.cli.project.plan_preview import preview_plan
 from stead.cli.project.result import Result
-from stead.cli.project.server_restarts import confirm_server_restarts
+from stead.cli.project.server_restarts import confirm_server_restarts, require_refreshed_servers
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
@@ -158,6 +158,7 @@ def deploy(
         if adjust is None:
             unfinished_restore.forget(checkout)
         require_upgraded_hosts(setup, options)
+        require_refreshed_servers(project, list(target.machines.failed_refreshes.values()))
         return _build_result(checkout, fleet, deployed)
 
 

@@ -127,7 +127,8 @@ class VariableStore:
     def _submit(self, body: bytes, unset: tuple[str, ...], keys: Sequence[str]) -> int:
         """Return the revision that has the change, or 0 if the project is not declared."""
         if not self._is_declared:
-            self._ring.send(ApplyConfig(group=self._group, body=body, unset=list(unset), wait_s=0))
+            first = ApplyConfig(group=self._group, body=body, unset=list(unset), wait_s=0)
+            self._ring.send(first, shown=False)  # The group is expected to have no services yet.
             return 0
         revision = self._state.fleet.revision
         has_batches = bool(self._project.rollout_batch_size)

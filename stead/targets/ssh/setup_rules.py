@@ -16,6 +16,7 @@ from hart.installed.c_library import parse_version
 from stead.hosts import preflight
 from stead.hosts.depot_unit import DEPOT_SETTINGS_DIR, DEPOT_UNIT, PRIVATE_OPTION, UNIT_MARK
 from steadlib.errors import ConflictError, UnavailableError
+from steadlib.linux.needrestart import NEEDRESTART_PATH
 from steadlib.version_check import require_supported_version
 from supervisor.fleet.core.depot_access import DEPOT_PORT
 from supervisor.model.private_network import NETWORK_SERVICE
@@ -44,6 +45,7 @@ tell depot_build "$(head -n 1 {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell depot_private "$(grep -l -e {PRIVATE_OPTION} {DEPOT_SETTINGS_DIR}/started 2>/dev/null)"
 tell restores "$(cd {PROJECTS_DIR} 2>/dev/null && {{ ls */cutover.json; grep -lE '"(unfinished_restore|restoring)": "[^"]' */{RECORD_FILE}; }} 2>/dev/null | cut -d/ -f1 | xargs)"
 tell nft "$({preflight.FIND_NFT_SCRIPT})"
+tell needrestart "$(test -e {NEEDRESTART_PATH} || echo missing)"
 tell certificate "$(find {DEPOT_SETTINGS_DIR}/tls.pem -mtime -{RENEWAL_DAYS} 2>/dev/null)"
 """  # noqa: E501
 
@@ -64,6 +66,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
     has_private_depot: bool = False
     has_fresh_certificate: bool = False
     has_nft: bool = False
+    lacks_needrestart_exemption: bool = False
     restoring_projects: frozenset[str] = frozenset()  # Those that Stead 0.5.0 has begun to restore.
 
     @classmethod
@@ -85,6 +88,7 @@ class HostSurvey(Struct, frozen=True, kw_only=True):
             has_private_depot=bool(facts.get("depot_private")),
             has_fresh_certificate=bool(facts.get("certificate")),
             has_nft=bool(facts.get("nft")),
+            lacks_needrestart_exemption=bool(facts.get("needrestart")),
             restoring_projects=frozenset(facts.get("restores", "").split()),
         )
 
@@ -212,6 +216,8 @@ def describe_setup(ring: str, survey: HostSurvey, release: str, *, is_depot: boo
         steps.append(f"join the ring {ring}")
     elif not survey.runs_supervisor:
         steps.append("start the supervisor")
+    elif survey.lacks_needrestart_exemption:  # Starting the supervisor also writes it.
+        steps.append("exempt Stead from needrestart")
     if is_depot and not survey.runs_depot:
         steps.append(f"start the depot on port {DEPOT_PORT}")
     if is_depot and survey.has_own_depot and not survey.has_private_depot:

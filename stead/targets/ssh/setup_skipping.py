@@ -2,6 +2,8 @@
 
 The setup installs or upgrades Stead, joins the hosts into one ring, and starts the depot. Only the
 *contact*, the file's first SSH host, and the depot's host are *surveyed*, or inspected over SSH.
+A project logs in to all of its hosts anyway, so it surveys them all.
+
 The fleet is settled if all of this holds:
 
 - The declaration *pins* every SSH host to a member ID. That member is reachable, runs the same
@@ -29,6 +31,7 @@ from stead.targets.ssh.depot_host import choose_depot_host
 from stead.targets.ssh.setup import Setup
 from steadlib.errors import SteadError
 from supervisor.fleet.core.depot_access import find_declared_depot_host
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.messages import FleetState
 from supervisor.fleet.planning_messages import CheckDepot
 
@@ -56,6 +59,7 @@ def find_settled_members(setup: Setup, *, is_dry_run: bool) -> dict[str, str] | 
             and members[contact] == connections.open_member(contact).member_id
             and are_needs_met(setup.programs.needs, state, members)
             and _is_depot_settled(setup, state.fleet, contact)
+            and _survey_project_hosts(setup)
             and not setup.describe()
             and not find_address_changes(setup.fleet, state.fleet)
         ):
@@ -84,6 +88,15 @@ def _read_state(setup: Setup, contact: str) -> RingState:
     tasks = (setup.survey_host, setup.connections.open_member)
     map_concurrently(tasks, lambda task: task(contact))
     return setup.connections.read_state(contact)
+
+
+def _survey_project_hosts(setup: Setup) -> bool:
+    """Survey a project's other hosts, and return whether all of them have responded."""
+    connections = setup.connections
+    if setup.fleet.owner != FLEET_FILE:
+        others = [entry for entry in connections.entries if entry not in setup.surveys]
+        connections.try_each(setup.survey_host, others)
+    return connections.usable == connections.entries
 
 
 def _identify_members(fleet: FleetFile, state: FleetState, build: str) -> dict[str, str] | None:

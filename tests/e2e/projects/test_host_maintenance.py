@@ -50,6 +50,8 @@ def read_invocations(lab: Lab, host: str, *units: str) -> list[str]:
 
 def test_library_upgrade_uninstall_and_purge(ann: Laptop, lab: Lab) -> None:
     (host,) = deploy_greeter(ann, 1)
+    lab.run_checked(host, f"rm {NEEDRESTART_PATH}")
+    ann.stead("up")  # It writes the file again.
     check_libc_upgrade_restarts_no_service(lab, host)
     check_uninstall_keeps_data_and_purge_deletes_it(ann, lab, host)
 

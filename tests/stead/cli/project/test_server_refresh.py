@@ -10,14 +10,14 @@ from stead.apply.packages.build_machines import Archives
 from stead.apply.packages.building import BuildJob
 from stead.apply.packages.releases import BuildOptions, ReleaseFinder
 from stead.apply.packages.source_hash import read_sources
-from stead.cli.project.server_restarts import confirm_server_restarts
+from stead.cli.project.server_restarts import confirm_server_restarts, require_refreshed_servers
 from stead.files.completed_fleet import FleetWithBackups
 from stead.files.fleet_file import parse_fleet_file
 from stead.hosts.replies import IncludedPackage, PackageUpdate
 from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
-from steadlib.errors import ConflictError
+from steadlib.errors import ConflictError, UnavailableError
 from supervisor.fleet.core.declaration import Build
 from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.status_types import HostSystem
@@ -57,8 +57,9 @@ def declare(file, release, *, has_older_plan=False):
     )
 
 
-def find_releases(owner="shop", *, refreshes, has_older_plan=False):
-    file, ring, machines = build_file(owner), MagicMock(), MagicMock()
+def find_releases(owner="shop", *, refreshes, has_older_plan=False, machines=None):
+    file, ring = build_file(owner), MagicMock()
+    machines = machines or MagicMock(failed_refreshes={})
     ring.send.return_value = []  # No release is missing.
     machines.find_copy.return_value.agent.call.return_value = [
         IncludedPackage(ident=RUNNING, built_at=0, requirement=None, manifest="", libraries=[])
@@ -91,10 +92,20 @@ def test_a_refresh_rebuilds_the_server_in_its_series(builder, has_older_plan):
     assert package.has_older_plan == has_older_plan
 
 
-@pytest.mark.parametrize("updates", [[], [PackageUpdate(ident=RUNNING, error="no index")]])
-def test_a_refresh_keeps_a_server_without_a_replacement(builder, updates):
-    builder.check_packages.return_value = updates
-    assert str(find_releases(refreshes=True).idents[SERVER]) == RUNNING
+def test_a_refresh_keeps_a_current_server(builder):
+    machines = MagicMock(failed_refreshes={})
+    assert str(find_releases(refreshes=True, machines=machines).idents[SERVER]) == RUNNING
+    require_refreshed_servers(MagicMock(), list(machines.failed_refreshes.values()))
+
+
+@pytest.mark.parametrize("has_older_plan", [False, True])
+def test_a_server_that_cannot_be_rebuilt_fails_the_refresh_only_at_its_end(builder, has_older_plan):
+    builder.check_packages.return_value = [PackageUpdate(ident=RUNNING, error="no index")]
+    machines = MagicMock(failed_refreshes={})
+    releases = find_releases(refreshes=True, has_older_plan=has_older_plan, machines=machines)
+    assert str(releases.idents[SERVER]) == RUNNING
+    with pytest.raises(UnavailableError, match="no index"):
+        require_refreshed_servers(MagicMock(), list(machines.failed_refreshes.values()))
 
 
 def test_a_fleet_keeps_the_lock_file_of_a_shipped_plan(builder):

@@ -214,6 +214,26 @@ def test_a_key_that_stead_has_implied_becomes_the_users(shop):
     assert shop.read_config()["env"]["SECRET_KEY"] == implied["env"]["SECRET_KEY"]
 
 
+def test_one_host_without_isolation_domains_or_a_database_gets_a_secret_key(shop):
+    variables = {"SECRET_KEY": {"type": "string", "secret": True}}
+    schema = {"additionalProperties": True, "properties": {"env": {"properties": variables}}}
+    release = shop.fleet.publish("t/shop/4", {"config.schema.json": json.dumps(schema)})
+    text = f"""
+        [fleet]
+        isolate = false
+        private-network = false
+        [hosts]
+        h1 = ["web"]
+        [service.shop]
+        ident = "{release}"
+        roles = ["web"]
+    """
+    with owned_by("shop"):
+        fleet_files.apply(shop.fleet, text, "--yes")
+
+    assert list(shop.read_config()["env"]["SECRET_KEY"]) == ["secret"]
+
+
 def deploy_blog(shop):
     """Deploy another project, which takes the default port."""
     text = f"""

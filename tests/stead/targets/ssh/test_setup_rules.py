@@ -90,7 +90,14 @@ def test_the_depot_needs_exactly_one_ssh_host(hosts):
 
 @pytest.mark.parametrize(
     "change",
-    [{"release": 1}, {"keys": ""}, {"supervisor": ""}, {"depot": ""}, {"depot_private": ""}],
+    [
+        {"release": 1},
+        {"keys": ""},
+        {"supervisor": ""},
+        {"depot": ""},
+        {"depot_private": ""},
+        {"needrestart": "missing"},
+    ],
 )
 def test_only_an_incomplete_host_has_a_step(change):
     facts = {"release": 2, "keys": "shop-1", "supervisor": "active", "depot": "active"}
