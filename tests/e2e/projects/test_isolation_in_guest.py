@@ -28,7 +28,12 @@ from tests.support.lab.isolation import (
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop, format_host_options
 from tests.support.lab.old_release import read_data, read_processes
-from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
+from tests.support.lab.tunnels import (
+    list_database_clients,
+    list_tunnel_addresses,
+    read_database_address,
+    run_ip,
+)
 from tests.support.machines.guest import DEADLINE_S, LAB_TAP, Guest, find_obstacle
 from tests.support.machines.image import Platform, build_image
 from tests.support.network_isolation import capture, entered
@@ -156,7 +161,7 @@ def test_project_from_old_release_with_database_on_guest_can_be_isolated(
 
     # The bridge silently drops larger packets, and neither host knows the limit.
     (tunnel,) = list_tunnel_addresses(lab, second)
-    assert tunnel in list_database_clients(lab, first)
+    assert read_database_address(lab, second).split(".")[:2] == tunnel.split(".")[:2]
     run_ip(lab, second, "link set eth0 gso_max_segs 1")
     subprocess.run([*lab.nsenter, "ip", "link", "set", "web1", "mtu", "1280"], check=True)
     data = random.Random(1).randbytes(100_000_000)

@@ -15,9 +15,10 @@ from supervisor.health.network_risks import REJECTED_CLIENT_TOPIC
 from supervisor.model.verdict import Level
 from tests.support import waiting
 from tests.support.lab.deployments import DOMAIN, deploy_greeter, fetch_pages
+from tests.support.lab.isolation import PORT_SCAN_SCRIPT
 from tests.support.lab.lab import Lab
 from tests.support.lab.laptop import Exit, Laptop
-from tests.support.lab.tunnels import list_database_clients, list_tunnel_addresses, run_ip
+from tests.support.lab.tunnels import list_tunnel_addresses, read_database_address, run_ip
 from tests.support.ring.operator_keys import write_key
 
 pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.timeout(2800)]
@@ -54,6 +55,16 @@ def has_tunnel_leftovers(lab: Lab, host: str) -> bool:
     return "stead0" in run_ip(lab, host, "link") or "unreachable" in run_ip(lab, host, "route")
 
 
+def await_tunnel_use(lab: Lab, client: str, server: str) -> None:
+    (address,) = list_tunnel_addresses(lab, server)
+    until("the application uses the tunnel", lambda: read_database_address(lab, client) == address)
+
+
+def can_reach_database(lab: Lab, client: str, server: str) -> bool:
+    """Return whether root on a host can connect to PostgreSQL outside the tunnel."""
+    return bool(lab.run(client, f"bash -s {lab.address(server)}:5432", PORT_SCAN_SCRIPT).stdout)
+
+
 def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
     ann: Laptop, lab: Lab, tmp_path
 ) -> None:
@@ -74,10 +85,11 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
     with lab.send_requests(second, DOMAIN) as responses:
         ann.stead("up", code=Exit.UNAVAILABLE)
         until("the attempt is undone", lambda: not has_tunnel_leftovers(lab, first))
-        assert list_database_clients(lab, first) == {lab.address(first), lab.address(second)}
+        assert read_database_address(lab, second) == lab.address(first)
+        assert can_reach_database(lab, second, first)
         run_ip(lab, second, "rule del ipproto udp dport 9639 blackhole")
         ann.stead("up")
-        assert list_database_clients(lab, first) == list_tunnel_addresses(lab, first, second)
+        await_tunnel_use(lab, second, first)
         until(
             "the tunnel uses the SSH address",
             lambda: list_endpoints(lab, first) == [lab.address(second)],
@@ -113,11 +125,13 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
     assert "deleted Stead and all files of greeter" in output
     assert not has_tunnel_leftovers(lab, second)
     assert lab.run(second, LIST_INSTALLATION).stdout == ""
-    assert list_database_clients(lab, first) == list_tunnel_addresses(lab, first, third)
+    await_tunnel_use(lab, third, first)
+    assert not can_reach_database(lab, second, first)
 
     ann.stead("backup")
     ann.stead("restore", "--yes", f"--host={third}", f"--host={(fourth := lab.boot(1)[0])}")
-    assert list_database_clients(lab, third) == list_tunnel_addresses(lab, third, fourth)
+    await_tunnel_use(lab, fourth, third)
+    assert not can_reach_database(lab, first, third)
     assert not has_tunnel_leftovers(lab, first)
 
     # Disabling the tunnel causes no downtime and leaves nothing behind.
@@ -125,7 +139,7 @@ def test_private_network_is_enabled_survives_host_changes_and_is_disabled(
     with lab.send_requests(fourth, DOMAIN) as responses:
         ann.stead("up", "--yes")
     assert set(responses) == fetch_pages(lab, [third, fourth]) == HEALTHY_PAGES
-    assert list_database_clients(lab, third) == {lab.address(third), lab.address(fourth)}
+    assert read_database_address(lab, fourth) == lab.address(third)
     assert not any(has_tunnel_leftovers(lab, host) for host in (third, fourth))
     assert ann.json("status")["problems"] == []
 

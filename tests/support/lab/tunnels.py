@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 
 from tests.support.lab.lab import Lab
+from tests.support.lab.status import read_services
 
 
 def run_ip(lab: Lab, host: str, command: str) -> str:
@@ -18,6 +20,14 @@ def list_database_clients(lab: Lab, host: str) -> set[str]:
     rules = lab.run(host, "cat /hab/svc/greeter-postgresql/config/pg_hba.conf").stdout
     addresses = {line.split()[3] for line in rules.splitlines() if line.startswith("host")}
     return {address.removesuffix("/32") for address in addresses} - {"127.0.0.1"}
+
+
+def read_database_address(lab: Lab, host: str) -> str:
+    """Return the IP address in the DATABASE_URL of the application's process on a host, or ""."""
+    pid = read_services(lab, host)["greeter"]["pid"]
+    environment = lab.run(host, f"cat /proc/{pid}/environ").stdout
+    match = re.search(r"DATABASE_URL=[^@]*@([^:]*):", environment)
+    return match[1] if match else ""
 
 
 def list_tunnel_addresses(lab: Lab, *hosts: str) -> set[str]:
