@@ -57,19 +57,21 @@ def declare(file, release, *, has_older_plan=False):
     )
 
 
-def find_releases(owner="shop", *, refreshes, has_older_plan=False, machines=None):
-    file, ring = build_file(owner), MagicMock()
+def find_releases(
+    owner="shop", *, refreshes, has_older_plan=False, machines=None, file=None, running=RUNNING
+):
+    file, ring = file or build_file(owner), MagicMock()
     machines = machines or MagicMock(failed_refreshes={})
     ring.send.return_value = []  # No release is missing.
     machines.find_copy.return_value.agent.call.return_value = [
-        IncludedPackage(ident=RUNNING, built_at=0, requirement=None, manifest="", libraries=[])
+        IncludedPackage(ident=running, built_at=0, requirement=None, manifest="", libraries=[])
     ]
     finder = ReleaseFinder(
         FleetWithBackups.start_from(file),
         ring,
-        build_ring_state(declare(file, RUNNING, has_older_plan=has_older_plan), {}),
+        build_ring_state(declare(file, running, has_older_plan=has_older_plan), {}),
         machines,
-        {SERVER: {"h1": HostSystem(target=TARGET)}},
+        {name: {"h1": HostSystem(target=TARGET)} for name in file.services},
         BuildOptions(refreshes=refreshes),
         is_dry_run=False,
     )
@@ -122,3 +124,13 @@ def test_only_the_restart_of_a_running_server_needs_confirmation():
     confirm_server_restarts(declare(build_file(desired_state="down"), RUNNING), patched, yes=False)
     application = build_file(name="shop")
     confirm_server_restarts(declare(application, RUNNING), declare(application, PATCHED), yes=False)
+
+
+def test_a_database_from_debian_is_refreshed_from_debian(builder):
+    running, patched = (f"shop/postgresql/15.{minor}/20260101000000" for minor in (1, 2))
+    builder.check_packages.return_value = [PackageUpdate(ident=running, replacement=patched)]
+    file = build_file(name="shop-postgresql", plan="postgresql@15")
+
+    releases = find_releases(refreshes=True, has_older_plan=True, file=file, running=running)
+
+    assert str(releases.idents["shop-postgresql"]) == patched
