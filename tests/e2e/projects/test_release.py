@@ -115,7 +115,7 @@ def test_tutorial_works_on_debian_with_system_python(
     )
     (home := tmp_path / "home").mkdir()
     system = debian.minimal_system(
-        "python3-pip", "python3-venv", "git", "openssh-client", "ca-certificates"
+        "apt", "python3-pip", "python3-venv", "git", "openssh-client", "ca-certificates"
     )
     laptop = create_debian_laptop(system, tmp_path_factory.mktemp("laptop"), tmp_path)
     laptop += [
