@@ -1,7 +1,7 @@
-"""Keep the settings of a project's application for which `stead.toml` has no key.
+"""Keep the settings of a project's services for which `stead.toml` has no key.
 
 An operator has given them to the hosts with `stead svc load --force` before the conversion, whose
-revision declares the application as it runs. Each later revision takes them from the one before.
+revision declares them as they run. Each later revision takes them from the one before.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
-from supervisor.model.spec.spec import ServiceSpec
+from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
 
 KEPT_SETTINGS: Final = (
     *("binding_mode", "load_balancers", "after", "requires_ready", "run_timeout_s"),
@@ -28,6 +28,16 @@ def keep_settings(translated: ServiceSpec, declared: ServiceSpec) -> ServiceSpec
     return dataclasses.replace(
         translated, policy=dataclasses.replace(translated.policy, **policy), **settings
     )
+
+
+def keep_server_settings(
+    translated: ServiceSpec, declared: ServiceSpec, application: ServiceGroup, *, is_isolated: bool
+) -> ServiceSpec:
+    """Keep a server's limits too, and the other clients for which its port is open."""
+    others = (item for item in declared.publish if item.source != str(application))
+    publish = (*translated.publish, *others) if is_isolated else ()
+    spec = keep_settings(translated, declared)
+    return dataclasses.replace(spec, limits=declared.limits, publish=publish)
 
 
 def find_outside_binds(declared: ServiceSpec) -> dict[str, str]:

@@ -7,7 +7,6 @@ is committed to version control, so it must not contain secrets.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -146,39 +145,6 @@ class Project(Struct, frozen=True, kw_only=True):
     @property
     def health_check_period_s(self) -> float:
         return schedule.read_duration(self.health_check_period, PROJECT_FILE)
-
-    def describe_settings(self) -> dict[str, str]:
-        """Return the settings that take effect on the hosts as text, by their keys in the file."""
-        values: dict[str, object] = {
-            "domains": sorted(self.domains),
-            "canonical-domain": self.canonical_domain,
-            "allow-from": sorted(self.allowed_networks),
-            "password": self.requires_password,
-            "memory": self.limits.get("memory", ""),
-            "cpu": self.limits.get("cpu", ""),
-            "jobs": self.jobs,
-            "run-on": {name: sorted(map(str, hosts)) for name, hosts in self.placement.items()},
-            "healthy-for": self.health_check_period,
-            "hosts-at-once": self.rollout_batch_size,
-            "traffic-check": self.traffic_check,
-            "check-from-outside": self.checks_from_outside,
-            "database": self.database,
-            "postgresql-version": self.postgresql.version or None,
-            "postgresql-extensions": sorted(self.postgresql.extensions),
-            "private-network": self.private_network,
-            "certificates": self.certificate_authority,
-            "backup-to": self.backup_location,
-            "backup-at": self.backup_schedule,
-            "isolate": self.isolate,
-            "publish": sorted(self.published_networks),
-            "addresses": self.addresses,
-        }
-        if self.trusted_proxies is not None:
-            values[TRUSTED_PROXIES_KEY] = sorted(self.trusted_proxies)
-        for name, setting in SERVICE_SETTINGS.items():
-            value = self.service_settings.get(name, setting.default)
-            values[setting.dashed_key] = None if value is None else setting.type.write(value)
-        return {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
 
     def format_command(self, arguments: str) -> str:
         """Format a `stead` command line that targets this environment."""

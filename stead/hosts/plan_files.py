@@ -112,6 +112,10 @@ class _ServicePaths(msgspec.Struct, frozen=True):
     data: tuple[str, ...] = ()
 
 
+class _ProcessOutline(msgspec.Struct, frozen=True):
+    connections: dict[str, str] = {}
+
+
 class _PlanOutline(msgspec.Struct):
     """The parts of plan.toml that a deployment reads without loading the builder."""
 
@@ -120,6 +124,7 @@ class _PlanOutline(msgspec.Struct):
     binds: dict[str, object] = {}
     binds_optional: dict[str, object] = {}
     connections: dict[str, str] | None = None
+    process: dict[str, _ProcessOutline] = {}
 
 
 def read_plan_text(directory: Path) -> str:

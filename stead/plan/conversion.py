@@ -94,6 +94,11 @@ class Conversion:
         `known_generation` is that of the data to which this machine has last deployed.
         """
         record, up = self.record, format_command(self._fleet.owner, "up")
+        if record.deployments and (
+            (name := Ident.parse(record.deployments[-1].release).origin) != self._fleet.origin
+        ):
+            advice = f"set another name in {self._fleet.source}"
+            raise ConflictError(self._application, f"belongs to the project {name}", next=advice)
         if command := record.unfinished_restore or record.restoring:
             cause = "has an unfinished restore, which only Stead 0.5.0 can finish"
             raise ConflictError(self._application, cause, next=f"with that version, run {command}")

@@ -10,8 +10,8 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -199,15 +199,6 @@ class Exchange:
     staged: Path
     former: Path
 
-    @classmethod
-    def from_stored(cls, paths: Mapping[str, str]) -> Exchange:
-        data = Path(paths["data"])
-        return cls(**{role: work_directory.pin(data, Path(path)) for role, path in paths.items()})
-
-    def to_stored(self) -> dict[str, str]:
-        """Return the paths with which another process can revert the swap."""
-        return {role: str(work_directory.unpin(path)) for role, path in asdict(self).items()}
-
     @property
     def _marker(self) -> Path:
         """A marker file that exists while `data` holds none of its old contents."""
@@ -233,15 +224,6 @@ class Exchange:
         if self.former.exists():
             move_entries(self.former, self.data)
             self.former.rmdir()
-
-    def preserve_reverted_data(self) -> Path:
-        """Move the data that `revert` swapped out next to `former`, and return its location."""
-        directory = self.former.parent.with_name(f"{self.former.parent.name}.rolled-back")
-        if self.staged.exists():
-            make_dirs(directory, mode=0o700)
-            self.staged.rename(directory / self.former.name)
-            fsync_dir(directory)
-        return directory
 
 
 def move_entries(source: Path, target: Path) -> None:

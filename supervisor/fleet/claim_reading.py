@@ -7,11 +7,12 @@ to. A removed service keeps its claim while its change may still bring it back.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from hart.metafiles import port_number
-from steadlib.errors import joined
+from steadlib.errors import NotFoundError, joined
 from supervisor.api.host import Host
 from supervisor.fleet.core import claims
 from supervisor.fleet.core.claims import Claim
@@ -20,6 +21,7 @@ from supervisor.fleet.core.group_comparison import read_table
 from supervisor.fleet.core.needs import PackageNeeds
 from supervisor.fleet.core.owner_lookup import iter_documents
 from supervisor.fleet.fleet_view import FleetView
+from supervisor.fleet.former_projects import list_unconverted
 from supervisor.fleet.group_edits import WantedGroup
 from supervisor.fleet.secrets.rules import list_hosts_with_roles
 from supervisor.model.reverse_proxy import WEB_SERVER
@@ -34,7 +36,21 @@ def list_claims(host: Host) -> list[Claim]:
     names = {WEB_SERVER, *(claim.service for claim in declared)}
     groups = map(ServiceGroup.parse, sorted(host.census.groups))
     undeclared = [group for group in groups if group.service not in names]
-    return declared + [_read_claim(host, group, None, (), ()) for group in undeclared]
+    by_hand = [_read_claim(host, group, None, (), ()) for group in undeclared]
+    taken = names.union(claim.service for claim in by_hand if claim.hosts)
+    stopped = (_read_stopped_claim(host, name) for name in list_unconverted(host) - taken)
+    return [*declared, *by_hand, *stopped]
+
+
+def _read_stopped_claim(host: Host, service: str) -> Claim:
+    """Return the claim of a project that Stead 0.5.0 has stopped, and thereby unloaded."""
+    group = ServiceGroup.parse(f"{service}.default")
+    texts = []
+    with suppress(NotFoundError):
+        texts = [config.text] if (config := host.proposer.latest_config(group)) else []
+    ports, routes = _read_configs(Declaration(), service, texts)
+    claim = _read_claim(host, group, None, ports, routes)
+    return replace(claim, hosts=frozenset([host.sys.member_id]))
 
 
 def _iter_owner_claims(view: FleetView) -> Iterator[Claim]:
@@ -48,10 +64,13 @@ def _iter_owner_claims(view: FleetView) -> Iterator[Claim]:
     specs |= {name: service.spec for name, service in view.declaration.services.items()}
     specs.pop(WEB_SERVER, None)  # All owners share it.
     for name, text in sorted(specs.items()):
-        group, states = parse_spec(text).service_group, view.states
+        spec, states = parse_spec(text), view.states
+        group = spec.service_group
         good = states.find_config(group, states.get_good_state(group))
         declared = view.read_record(str(group)).declared_config
-        documents = filter(None, (good, states.get_current_config(group), declared))
+        current = states.get_current_config(group)
+        # A stopped service returns to nothing, so an operator can release its domains by hand.
+        documents = filter(None, (good, current, declared) if spec.should_run else (current,))
         # A new group has no good configuration, and will never run with its package's port.
         texts = [document.text for document in documents if document.version] or [""]
         ports, routes = _read_configs(view.declaration, name, texts)

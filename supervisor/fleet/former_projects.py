@@ -58,6 +58,12 @@ def note_conversion(host: HostPort, service: str) -> bool:
     return False
 
 
+def list_unconverted(host: HostPort) -> set[str]:
+    """Return the applications of this host's projects that only Stead 0.5.0 has deployed."""
+    services = (path.parent.name for path in get_projects_dir(host).glob(f"*/{RECORD_FILE}"))
+    return {service for service in services if not note_conversion(host, service)}
+
+
 def _has_application(declaration: Declaration, service: str) -> bool:
     sources = (data.source for data in declaration.data.values())
     return service in {name_application(declaration.owner), *declaration.services, *sources}

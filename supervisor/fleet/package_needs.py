@@ -62,6 +62,7 @@ def read_needs(release: ReleaseSettings) -> PackageNeeds:
     overlaps = may_overlap(metadata)
     return PackageNeeds(
         release=str(metadata.ident),
+        servers=tuple(sorted(BACKING_SERVICES.keys() & binds)),
         logins={
             kind: _read_login(release, kind)
             for kind, server in BACKING_SERVICES.items()

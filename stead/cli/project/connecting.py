@@ -16,7 +16,7 @@ from hart.runtime.backing_services import BACKING_SERVICES
 from stead.apply.ring import Ring
 from stead.cli.project.hints import advise_for_project
 from stead.files.fleet_file import FleetFile
-from stead.files.kept_settings import find_outside_binds, keep_settings
+from stead.files.kept_settings import find_outside_binds, keep_server_settings, keep_settings
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_file import Project
 from stead.files.project_translation import Circumstances, get_server_role, translate
@@ -73,14 +73,18 @@ def open_project(checkout: ProjectDirectory, *, is_quiet: bool = False) -> Itera
     """Connect to the first host that responds, or raise NotFoundError if nothing is deployed."""
     project = checkout.project
     with open_ring(checkout, is_quiet=is_quiet) as (connections, ring, state):
-        declared = state.fleet.declaration.services.get(project.service)
-        if declared is None:
+        if project.service not in state.fleet.declaration.services:
             raise NotFoundError(
                 project.service, "is not deployed", next=project.format_command("up")
             )
-        binds = tuple(bind.name for bind in declared.parse().binds)
+        binds = list_declared_binds(project, state)
         connections.fleet = translate_for_ring(checkout, state, binds)
         yield OpenProject(checkout, connections.fleet, connections, ring, state)
+
+
+def list_declared_binds(project: Project, state: RingState) -> tuple[str, ...]:
+    declared = state.fleet.declaration.services.get(project.service)
+    return tuple(bind.name for bind in declared.parse().binds) if declared is not None else ()
 
 
 def find_ring_name(connections: Connections) -> str:
@@ -120,7 +124,15 @@ def translate_for_ring(
     )
     if declared is None:
         return fleet
-    return fleet.with_specs({service: keep_settings(fleet.services[service].spec, declared)})
+    specs = {
+        name: keep_server_settings(
+            fleet.services[name].spec, item.parse(), checkout.project.group, is_isolated=is_isolated
+        )
+        for name, item in state.fleet.declaration.services.items()
+        if name in fleet.services and name != service
+    }
+    specs[service] = keep_settings(fleet.services[service].spec, declared)
+    return fleet.with_specs(specs)
 
 
 def _find_data_host(checkout: ProjectDirectory, state: RingState) -> Login | None:

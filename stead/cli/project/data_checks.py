@@ -46,6 +46,15 @@ def refuse_split_data(project: Project, connections: Connections, state: RingSta
     raise ConflictError(project.service, cause, next=f"use one host; or {remedy}")
 
 
+def refuse_shared_memcached(project: Project, binds: Collection[str]) -> None:
+    if len(project.hosts) > 1 and "memcached" in binds:
+        raise ConflictError(
+            project.service,
+            "needs Memcached, which has no authentication and is therefore limited to one host",
+            next="use a single host, or switch to Redis",
+        )
+
+
 def refuse_reverted_data(project: Project, connections: Connections, state: RingState) -> None:
     """Raise ConflictError if a data host is a new member, and another host has a copy of its data.
 

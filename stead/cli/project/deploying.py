@@ -17,15 +17,18 @@ from stead.apply.confirmation import has_terminal
 from stead.apply.main_flow import apply_to_target
 from stead.apply.options import ApplyOptions
 from stead.apply.outdated_checkout import Clone, UndoPolicy, find_clone
+from stead.apply.package_needs import fetch_needs
 from stead.apply.packages.building import BuildJob
 from stead.apply.packages.releases import BuildOptions
 from stead.apply.packages.source_hash import lacks_plan
+from stead.apply.plan_inputs import build_fleet
 from stead.apply.service_summary import list_other_addresses
 from stead.apply.target import Target
 from stead.cli.project import last_deployment
 from stead.cli.project.checkout_checks import confirm_takeover, refuse_unversioned_sources
-from stead.cli.project.connecting import translate_for_ring
+from stead.cli.project.connecting import list_declared_binds, translate_for_ring
 from stead.cli.project.conversion import convert_if_needed, is_converting
+from stead.cli.project.data_checks import refuse_shared_memcached
 from stead.cli.project.first_plan import review_first_plan
 from stead.cli.project.first_starts import watch_first_starts
 from stead.cli.project.hints import advise_for_project
@@ -33,7 +36,7 @@ from stead.cli.project.host_changes import HostChange, refuse_reverted_settings
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, HostOptions
 from stead.cli.project.leaving_data import accept_missing_data
 from stead.cli.project.overridden_variables import refuse_overridden_variables
-from stead.cli.project.plan_preview import preview_plan
+from stead.cli.project.plan_preview import PlanPreview, preview_plan
 from stead.cli.project.result import Result
 from stead.cli.project.server_restarts import confirm_server_restarts, require_refreshed_servers
 from stead.cli.project.variable_store import VariableStore, ask_for_required
@@ -41,13 +44,15 @@ from stead.clones import get_deployer_name
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
+from stead.plan.declaration import list_origin_keys
 from stead.plan.fleet_plan import FleetPlan
+from stead.plan.placement import build_layout
 from stead.plan.ring_state import RingState
 from stead.project_location import PROJECT_FILE
 from stead.targets.ssh.apply import open_target, require_upgraded_hosts
 from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.setup import Setup
-from steadlib.errors import ConfigError, ServiceError, SteadError
+from steadlib.errors import ConfigError, ServiceError, SteadError, UnavailableError
 from steadlib.limits import FLEET_WAIT_S
 from supervisor.fleet.core.declaration import parse_spec
 from supervisor.fleet.core.project_history import Command
@@ -127,9 +132,12 @@ def deploy(
             options = replace(options, command=Command(command), author=author)
         else:
             _provide_plan(target, state, options)
-            binds, connected_variables = preview_plan(checkout.path)
+            binds, connected_variables = preview_plan(checkout.path) or _inspect_build(
+                checkout, target, options, state
+            )
             if not force:
                 refuse_overridden_variables(project, state, connected_variables)
+        refuse_shared_memcached(project, binds)
 
         def before_steps(plan: FleetPlan) -> None:
             if hosts.keeps_releases and clone is not None and not force:
@@ -139,6 +147,7 @@ def deploy(
             back_up_before_upgrade(target.ring, plan)
             if change.departure is not None:
                 bring_combined_backups(target, fleet, plan.state)
+            _save_additions(checkout)
 
         options = replace(options, before_steps=before_steps, expels_hosts=not change.departure)
         fleet = translate_for_ring(checkout, state, binds)
@@ -201,6 +210,13 @@ def _declare_backups(
     with suppress(ServiceError):  # The restore may be what repairs the application.
         apply_to_target(target, target.machines.fleet, options, state)
     return target.ring.fetch_state()
+
+
+def _save_additions(checkout: ProjectDirectory) -> None:
+    """Save a confirmed domain or database now, or a repetition without options would remove it."""
+    keys = set(checkout.changed_keys)
+    if "hosts" not in keys and not keys.isdisjoint(("domains", "database")):
+        checkout.save()
 
 
 def _save_published_hosts(
@@ -282,6 +298,24 @@ def _provide_plan(target: Target, state: RingState, options: ApplyOptions) -> No
     if not builds.pinned and (builds.choice.changes_plan or lacks_plan(plan, architecture)):
         job = BuildJob(fleet, target.machines, name, architecture, systems, choice=builds.choice)
         job.open_builder(builds.accepted, (), sandbox=builds.sandbox).prepare_plan()
+
+
+def _inspect_build(
+    checkout: ProjectDirectory, target: Target, options: ApplyOptions, state: RingState
+) -> PlanPreview:
+    """Build a plan that cannot be read in advance, such as a plan.sh, and read its package."""
+    binds = list_declared_binds(checkout.project, state)
+    fleet = target.machines.fleet = translate_for_ring(checkout, state, binds)
+    # The deployment finds this build again, unless it refreshes the runtimes.
+    options = replace(options, builds=replace(options.builds, refreshes=False))
+    built = build_fleet(target, fleet, options, state)
+    layout = build_layout(built.fleet, built.state, target.setup)
+    keys = list_origin_keys(built.fleet, built.releases.records)
+    needs = fetch_needs(target.ring, built.fleet, layout, built.state, keys)
+    if (service := checkout.project.service) not in needs:
+        cause = "is built, but no host can read its package"
+        raise UnavailableError(service, cause, next=checkout.project.format_command("up"))
+    return PlanPreview(binds=needs[service].servers, connections=needs[service].connections)
 
 
 def _build_result(checkout: ProjectDirectory, fleet: FleetFile, state: FleetState) -> Result:

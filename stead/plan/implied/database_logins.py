@@ -28,7 +28,7 @@ from msgspec import Struct
 from hart.ident import Ident
 from hart.runtime.backing_services import BACKING_SERVICES
 from hart.runtime.database_data import get_major_version
-from hart.runtime.database_url import URL_ACCOUNT, URL_BIND
+from hart.runtime.database_url import URL_ACCOUNT, URL_BIND, URL_PATH
 from hart.runtime.postgresql_variant import POSTGRESQL
 from hart.runtime.server_login import NAME, TABLE, ServerLogin, build_ignored_password_error
 from stead.plan.implied.inputs import Inputs
@@ -40,6 +40,7 @@ from supervisor.fleet.core.owners import FLEET_FILE
 # The servers' administrators and their own databases.
 RESERVED_NAMES: Final = frozenset({"postgres", "root", "mysql", "replication"})
 GENERIC_NAMES: Final = RESERVED_NAMES | {"app"}
+URL_LOGIN: Final = NeededLogin(user=URL_ACCOUNT, database=URL_ACCOUNT)
 
 
 class Client(Struct, frozen=True, kw_only=True):
@@ -71,7 +72,7 @@ def list_clients(inputs: Inputs) -> Iterator[Client]:
             if bind.name in logins and is_server(inputs, server, bind.name):
                 yield _build_client(inputs, name, bind.name, server)
             elif bind.name == URL_BIND and is_server(inputs, server, POSTGRESQL):
-                yield _build_url_client(name, server)
+                yield _build_url_client(inputs, name, server)
 
 
 def plan_missing_binds(inputs: Inputs) -> Iterator[PlanLine]:
@@ -116,17 +117,19 @@ def is_server(inputs: Inputs, name: str, kind: str) -> bool:
     return needs is not None and needs.has_login_table and Ident.parse(needs.release).name == kind
 
 
-def _build_url_client(name: str, server: str) -> Client:
-    return Client(
+def _build_url_client(inputs: Inputs, name: str, server: str) -> Client:
+    client = Client(
         service=name,
         kind=POSTGRESQL,
         server=server,
-        declared=NeededLogin(user=URL_ACCOUNT, database=URL_ACCOUNT),
+        declared=URL_LOGIN,
         login=ServerLogin(user=URL_ACCOUNT, database=URL_ACCOUNT),
         default_names=(URL_ACCOUNT, URL_ACCOUNT),
         is_implied=True,
         has_url=True,
     )
+    _check_names(inputs, client)
+    return client
 
 
 def _build_client(inputs: Inputs, name: str, kind: str, server: str) -> Client:
@@ -225,17 +228,15 @@ def _check_names(inputs: Inputs, client: Client) -> None:
         raise ConfigError(inputs.locate(name), cause, next="correct them in its [config] table")
     # Compare with the login that the service has had so far, perhaps under a former name.
     former = inputs.find_predecessor(name) or name
-    earlier = inputs.state.fleet.declaration.needs.get(former)
-    before = earlier.logins.get(kind) if earlier is not None else None
-    if before is None or kind not in inputs.get_choices(former).logins:
+    before = _find_former_login(inputs, former, client)
+    if before is None:
         return
-    has_other_plan = (before.user, before.database) != (
-        client.declared.user,
-        client.declared.database,
-    )
+    names = client.declared.user, client.declared.database
+    changes_bind = client.has_url != (before is URL_LOGIN)
+    has_other_plan = changes_bind or (before.user, before.database) != names
     user, database = read_stored_names(inputs, former, kind, before)
     keys = ("account", "database") if client.declared.has_database_key else ("account",)
-    is_stated = all(inputs.is_chosen(name, (kind, key)) for key in keys)
+    is_stated = not client.has_url and all(inputs.is_chosen(name, (kind, key)) for key in keys)
     if is_stated or (user, database) == (login.user, login.database):
         return
     advice = (
@@ -246,6 +247,8 @@ def _check_names(inputs: Inputs, client: Client) -> None:
         advice = (
             f'set account = "{user}" and database = "{database}" under [{kind}] in default.toml'
         )
+    if client.has_url:
+        advice = f'keep DATABASE_URL = "{kind}.url" under [connections] in its plan, and that bind'
     if has_other_plan or former != name:
         raise ConflictError(
             inputs.locate(name),
@@ -253,6 +256,25 @@ def _check_names(inputs: Inputs, client: Client) -> None:
             f"its data in {database} as {user}",
             next=advice,
         )
+
+
+def _find_former_login(inputs: Inputs, service: str, client: Client) -> NeededLogin | None:
+    """Return what a declared service has asked of the client's kind of server so far, if any."""
+    declaration, kind = inputs.state.fleet.declaration, client.kind
+    if service not in declaration.services:
+        return None
+    binds = {bind.name for bind in declaration.services[service].parse().binds}
+    # A project's first revision after its conversion has neither choices nor the URL's bind.
+    has_own_server = inputs.fleet.owner != FLEET_FILE and client.server in declaration.services
+    needs = declaration.needs.get(service)
+    if needs is not None and kind in needs.logins and kind in binds:
+        is_provided = kind in inputs.get_choices(service).logins
+        is_converted = has_own_server and bool(needs.logins[kind].user)
+        return needs.logins[kind] if is_provided or is_converted else None
+    has_url = inputs.read_stored(service, URL_PATH) is not None
+    if kind == POSTGRESQL and (URL_BIND in binds or (has_own_server and has_url)):
+        return URL_LOGIN
+    return None
 
 
 def name_login_secret(service: str, kind: str) -> str:

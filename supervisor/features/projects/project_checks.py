@@ -31,7 +31,6 @@ from supervisor.features.projects.checks import build_returned_host_check
 from supervisor.features.projects.core.network_problems import NetworkCheck
 from supervisor.features.projects.core.verdict import ACCESS_TOPIC, RETURNED_TOPIC
 from supervisor.features.projects.data_marks import iter_marks, suggest_remedies
-from supervisor.features.projects.services import is_service_healthy
 from supervisor.fleet.core.project_record import Record
 from supervisor.gossip.messages import MemberHealth
 from supervisor.health.symptoms.core.incidents import is_broken
@@ -47,7 +46,7 @@ from supervisor.model.site_access import RESTRICTIONS
 from supervisor.model.spec.publication import PUBLIC_SOURCES
 from supervisor.model.spec.spec import ServiceGroup
 from supervisor.model.symptom import IncidentKind, Symptom
-from supervisor.model.verdict import Level, is_serving
+from supervisor.model.verdict import Level, is_service_healthy, is_serving
 from supervisor.service.isolation.notices import list_isolation_gaps
 from supervisor.service.status import build_service_row, list_problems, redact_reason
 

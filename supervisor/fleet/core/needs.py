@@ -38,6 +38,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The facts about one release.
 
     Attributes:
+        servers: The kinds of server that it binds, such as `postgresql`.
         logins: By the name of the bind, which is also that of the server's package.
         connections: The variables that its [connections] supply.
         allowed_hosts: The variables in which the application expects its domains.
@@ -60,6 +61,7 @@ class PackageNeeds(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     release: str
+    servers: tuple[str, ...] = ()
     logins: dict[str, NeededLogin] = {}
     connections: tuple[str, ...] = ()
     allowed_hosts: tuple[str, ...] = ()

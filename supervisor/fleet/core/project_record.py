@@ -11,16 +11,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Any
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from steadlib.messages import from_plain
 
 # The number of releases kept for rollbacks. At 200 MB each, the archives and installed files take 2
 # GB.
-KEPT_RELEASES: Final = 5
 
 
 class Deployment(Struct, frozen=True, kw_only=True):
@@ -260,37 +258,6 @@ class Record(Struct, frozen=True, kw_only=True):
         if not service.startswith(f"{name}-"):
             return f"stead {arguments}"
         return f"stead {arguments} --env {service.removeprefix(f'{name}-')}"
-
-    def with_deployment(self, new: Deployment, running: Collection[str]) -> Record:
-        """Return the record with a deployment added and old ones pruned.
-
-        Running releases and their predecessors are always kept, no matter how many deployments have
-        failed since.
-        """
-        earlier = [
-            deployment for deployment in self.deployments if deployment.release != new.release
-        ]
-        running_indexes = [
-            index for index, deployment in enumerate(earlier) if deployment.release in running
-        ]
-        retained_indexes = {
-            *running_indexes,
-            *(index - 1 for index in running_indexes),  # The rollback targets.
-            # The newest deployments, leaving room for `new`.
-            *range(len(earlier) - KEPT_RELEASES + 1, len(earlier)),
-        }
-        retained = [
-            deployment for index, deployment in enumerate(earlier) if index in retained_indexes
-        ]
-        return replace(self, deployments=(*retained, new))
-
-    def without_release(self, release: str) -> Record:
-        return replace(
-            self,
-            deployments=tuple(
-                deployment for deployment in self.deployments if deployment.release != release
-            ),
-        )
 
 
 def pick_newest_record(records: Collection[Record]) -> Record:

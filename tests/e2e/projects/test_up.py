@@ -67,6 +67,42 @@ def test_up_resumes_after_being_killed_at_any_step(ann: Laptop, lab: Lab) -> Non
         assert host_state.stdout.split() == ["1", "enabled"]
 
 
+SHELL_PLAN = """pkg_name=greeter
+pkg_origin=greeter
+pkg_version=1.0.0
+pkg_exports=([port]=port)
+pkg_binds_optional=([redis]=port)
+do_build() { :; }
+do_install() { cp "$PLAN_CONTEXT/../server.pl" "$pkg_prefix"; }
+"""
+RUN_HOOK = """#!/bin/sh
+export MOOD={{bind.redis.first.cfg.port}}
+exec perl {{pkg.path}}/server.pl {{cfg.host}} {{cfg.port}}
+"""
+
+
+def test_a_shell_plan_gets_its_server_and_a_failed_visit_keeps_the_new_domain(
+    ann: Laptop, lab: Lab
+) -> None:
+    (host,) = lab.boot(1)
+    lab.point_dns(DOMAIN, host)
+    ann.create("greeter", FAST_ROLLOUT)
+    (ann.folder / "habitat/plan.toml").unlink()
+    (ann.folder / "habitat/plan.sh").write_text(SHELL_PLAN)
+    (ann.folder / "habitat/hooks").mkdir()
+    (ann.folder / "habitat/hooks/run").write_text(RUN_HOOK)
+    ann.commit()
+
+    ann.run("up", f"--host={host}", f"--domain={DOMAIN}")
+    assert fetch_pages(lab, [host]) == {"one 6379"}
+
+    ann.commit()
+    result = ann.run("up", f"--domain={DOMAIN}", "--domain=nowhere.test", code=None)
+    assert result.returncode in (Exit.UNAVAILABLE, Exit.SERVICE_FAILED)
+    assert "nowhere.test" in (ann.folder / "stead.toml").read_text()
+    assert fetch_pages(lab, [host]) == {"one 6379"}
+
+
 @pytest.mark.timeout(2400)
 def test_updates_failures_secrets_and_dependencies_of_one_project(ann: Laptop, lab: Lab) -> None:
     """Each step continues with the deployment that the previous step has left."""

@@ -79,3 +79,21 @@ def test_a_url_that_is_set_later_is_used_as_it_is(fleet):
 def test_such_a_server_has_no_other_client(fleet):
     publish_client(fleet, "blog")
     refuse(fleet, build_file(declare("shop", BIND), declare("blog")), 3, "--yes")
+
+
+def test_a_switch_to_a_declared_login_must_keep_the_database(fleet):
+    apply(fleet, build_file(declare("shop", BIND, ident="t/shop/1")), "--yes")
+    client = publish_client(fleet, "shop", 'account = "shop"\ndatabase = "shop"', version=2)
+    text = build_file(declare("shop", ident=client))
+
+    refuse(fleet, text, 6, "--yes")
+
+    names = '[config."shop.default".postgresql]\naccount = "app"\ndatabase = "app"\n'
+    apply(fleet, text + names, "--yes")
+
+
+def test_a_switch_from_a_declared_login_must_keep_the_database(fleet):
+    client = publish_client(fleet, "shop", 'account = "shop"', version=2)
+    apply(fleet, build_file(declare("shop", ident=client)), "--yes")
+
+    refuse(fleet, build_file(declare("shop", BIND, ident="t/shop/1")), 6, "--yes")

@@ -9,9 +9,11 @@ from supervisor.fleet import converger
 from supervisor.fleet.core.document import FORMAT
 from supervisor.fleet.core.owner_lookup import choose_adviser
 from supervisor.fleet.core.owners import FLEET_FILE
+from supervisor.fleet.former_projects import get_projects_dir
 from supervisor.fleet.messages import CheckFleetStatus, build_format_error
 from supervisor.model.reverse_proxy import PROXY_GROUP, WEB_SERVER
 from supervisor.model.site_access import NETWORKS_KEY, NO_PASSWORD_YET, PASSWORD_KEY
+from supervisor.model.storage.project_paths import RECORD_FILE
 from tests.support.sim.fleet import fleet_files
 from tests.support.sim.fleet.commands import run
 from tests.support.sim.fleet.data_worker import get_data_dir
@@ -116,6 +118,27 @@ def test_what_a_stopped_service_has_is_refused_with_its_owner(
         monkeypatch.setattr(file_validation, "find_taken_claims", lambda *_: ())
 
     assert "the project shop (staging)" in refuse(fleet, owner, CONFLICTS[resource])
+
+
+def test_an_operator_releases_the_domain_of_a_stopped_project(fleet):
+    apply(fleet, "shop", build_file("shop"))
+    apply(fleet, "shop", build_file("shop", keys='desired_state = "down"'))
+
+    run(fleet.hosts[0], "config", "apply", "shop.default", "--unset", "web")
+    fleet.wait(5)
+
+    apply(fleet, "blog", CONFLICTS["domain"] + PORT.format("blog"))
+
+
+def test_a_project_that_the_last_release_has_stopped_keeps_its_domain(fleet):
+    for host in fleet.hosts:
+        (directory := get_projects_dir(host.internals) / "shop").mkdir(parents=True)
+        (directory / RECORD_FILE).write_text("{}")
+    config = 'web.domains = ["shop.example.org"]'
+    run(fleet.hosts[0], "config", "apply", "shop.default", "-", stdin=config)
+    fleet.wait(5)
+
+    refuse(fleet, "blog", CONFLICTS["domain"])
 
 
 def test_the_fleet_file_cannot_configure_the_service_of_a_project(fleet):

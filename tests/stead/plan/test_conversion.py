@@ -149,11 +149,12 @@ def test_a_lost_data_host_needs_a_decision_and_keeps_its_server(tmp_path):
     [
         {"reporting": [WEB1]},
         {"record": replace(RECORD, unfinished_restore="stead restore")},
+        {"record": replace(RECORD, deployments=(Deployment(release=f"other{RELEASE}"),))},
         {"has_open_rollout": True},
         {"newer_generation": 20260101},
     ],
 )
-def test_an_unlisted_host_unfinished_work_or_outdated_data_is_refused(tmp_path, situation):
+def test_an_unlisted_host_unfinished_work_or_wrong_data_is_refused(tmp_path, situation):
     with pytest.raises(ConflictError):
         convert(tmp_path, **situation).check(is_restore=False, may_leave_data=False)
 

@@ -61,12 +61,3 @@ def test_interrupted_exchange_is_reverted_even_if_first_revert_is_interrupted(
         with suppress(InterruptedError):
             action()
     assert read_tree(exchange.data) == before
-
-
-def test_writes_to_restored_data_can_be_kept_after_a_rollback(tmp_path: Path) -> None:
-    (exchange := create_exchange(tmp_path)).apply()
-    (exchange.data / "a").write_text("acknowledged")
-    for _ in range(2):  # Repeating the steps must not lose the write.
-        exchange.revert()
-        assert read_tree(exchange.preserve_reverted_data())["former/a"] == "acknowledged"
-    assert (exchange.data / "a").read_text() == "data/a"

@@ -120,25 +120,6 @@ def test_a_directory_that_others_can_change_is_refused(directory, change):
         directory.make_scratch("restore")
 
 
-def test_a_stored_exchange_has_plain_paths_and_is_reverted_with_them(directory):
-    (exchange := stage_exchange(directory)).apply()
-    stored = {  # As in a journal of Stead 0.5.0.
-        "data": str(directory.path),
-        "staged": f"{directory.path}/.stead/scratch/restore/data",
-        "former": f"{directory.path}/.stead/before-restore/web",
-    }
-    assert exchange.to_stored() == stored
-    Exchange.from_stored(stored).revert()
-    assert {path.name for path in directory.path.iterdir()} == {".stead", "live"}
-
-
-def test_a_stored_exchange_does_not_follow_a_link(directory, elsewhere):
-    exchange = stage_exchange(directory)
-    replace_with_link(directory, elsewhere)
-    with pytest.raises(ConflictError):
-        Exchange.from_stored(exchange.to_stored())
-
-
 @pytest.mark.parametrize("mode", [0o700, 0o711])
 def test_data_that_an_earlier_version_has_replaced_can_return(directory, monkeypatch, mode):
     monkeypatch.setattr(DataDirectory, "check_replaceable", lambda _: None)

@@ -23,31 +23,6 @@ def test_record_round_trips_and_ignores_unknown_keys() -> None:
     assert Record.from_wire(value) == record
 
 
-def test_history_keeps_last_five_plus_running_release_and_predecessor() -> None:
-    record = Record()
-    for number in range(200):
-        record = record.with_deployment(Deployment(release=str(number)), running={str(number - 1)})
-    assert [deployment.release for deployment in record.deployments] == [
-        "195",
-        "196",
-        "197",
-        "198",
-        "199",
-    ]
-    # Twenty deployments fail, so release 199 keeps running.
-    for number in range(200, 220):
-        record = record.with_deployment(Deployment(release=str(number)), running={"199"})
-    assert [deployment.release for deployment in record.deployments] == [
-        "198",
-        "199",
-        "215",
-        "216",
-        "217",
-        "218",
-        "219",
-    ]
-
-
 @pytest.mark.parametrize(
     ("commit", "committed", "relation", "older"),
     [
