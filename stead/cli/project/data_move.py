@@ -92,6 +92,7 @@ def bring_backups(
     for name in state.fleet.declaration.backups.services:
         hosts = after.get(name, set())
         if hosts and hosts.isdisjoint({*before[name], *list_copy_hosts(state, name)}):
+            gathering.bring_combined([min(hosts)])
             gathering.bring(name, min(hosts), Choice(at=LATEST))
             moved.append(name)
     return replace(FleetWithBackups.start_from(fleet), moved_backups=tuple(moved))

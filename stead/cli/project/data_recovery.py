@@ -211,6 +211,8 @@ class DataRecovery:
         gathering = BackupGathering(ring, state, fleet, sorted(new_hosts), self._cleanup)
         copies = self._find_copies(fleet, directory) if directory is not None else {}
         uses_only_copies = directory is not None and moment != LATEST
+        if not uses_only_copies:
+            gathering.bring_combined(self._hosts.values())
         catalogs = {}
         for name in self._hosts:
             copied = [copy.read_catalog() for copy in copies.get(name, ())]

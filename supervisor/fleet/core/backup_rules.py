@@ -27,10 +27,12 @@ from msgspec.structs import replace
 from steadlib.schedules.schedule import CRON_SHORTCUTS, Schedule, due_after
 from supervisor.base.text import shorten_line
 from supervisor.fleet.core.data_reports import BackupReport
-from supervisor.fleet.core.declaration import Declaration, DeclaredBackups, DeclaredData
+from supervisor.fleet.core.declaration import Declaration, DeclaredData
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.core.release_choice import is_bundled
 from supervisor.model.backups.backup_state import (
     BACKUP_GRACE_MIN_S,
+    DAY_S,
     HOST_PLACE,
     BackupState,
     is_in_future,
@@ -38,6 +40,7 @@ from supervisor.model.backups.backup_state import (
 
 PROBLEM_MAX: Final = 600  # A host publishes the problems of all its services in one fact.
 NOTES_SHOWN: Final = 3
+PROJECT_MINUTES: Final = 30  # The day's last dump must end before midnight, to count for that day.
 # A service's key and the access to the location are secrets of a group that has no members.
 KEYS_SERVICE: Final = "stead-backup"
 
@@ -70,10 +73,26 @@ def choose_place(declaration: Declaration, service: str, *, has_data: bool) -> s
     return "" if is_disposable or is_bundled(declared.parse().ident) else HOST_PLACE
 
 
-def choose_schedule(backups: DeclaredBackups, service: str) -> Schedule:
-    """Return the declared schedule, or an hourly one whose minute spreads the services' load."""
-    cron = backups.schedule.strip() or f"{zlib.crc32(service.encode()) % 60} * * * *"
+def choose_schedule(declaration: Declaration, service: str) -> Schedule:
+    """Return the declared schedule, or an hourly one whose minute spreads the load.
+
+    A project's services are restored together, so they share their minute.
+    """
+    if declaration.owner == FLEET_FILE:
+        minute = zlib.crc32(service.encode()) % 60
+    else:
+        minute = zlib.crc32(declaration.owner.encode()) % PROJECT_MINUTES
+    cron = declaration.backups.schedule.strip() or f"{minute} * * * *"
     return Schedule(cron=CRON_SHORTCUTS.get(cron, cron))
+
+
+def is_kept_with_project(declaration: Declaration, service: str, now_s: float) -> bool:
+    """Return whether a project's scheduled backup is the last of its day.
+
+    The other services keep theirs for longer than the log lasts, so PostgreSQL's needs a dump.
+    """
+    next_s = due_after(choose_schedule(declaration, service), now_s)
+    return declaration.owner != FLEET_FILE and next_s // DAY_S > now_s // DAY_S
 
 
 def choose_responsible(serving_ids: Collection[str], leader_id: str | None) -> str:

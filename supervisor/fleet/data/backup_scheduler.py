@@ -243,7 +243,7 @@ class ServiceBackups:
             return False
         if view.known is not None and not local.has_saved_data:
             return False
-        schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
+        schedule = backup_rules.choose_schedule(view.declaration, self._name)
         now_s, digest = clock.wall(), report.settings_digest
         if self._follows_manual_run:
             report = replace(report, state=replace(report.state, problem=""))
@@ -360,7 +360,7 @@ class ServiceBackups:
         assert self.report is not None
         if (digest := self._compute_digest(view, service)) != self._digest:
             self._digest, self._digest_since = digest, clock.now()
-        schedule = backup_rules.choose_schedule(view.declaration.backups, self._name)
+        schedule = backup_rules.choose_schedule(view.declaration, self._name)
         now_s = clock.wall()
         if self._is_separate:
             # Another host's restore must not displace the backup that this host may need next.
@@ -515,13 +515,17 @@ class ServiceBackups:
         state = self._build_report(view, service).state
         digest = HOST_PLACE if is_on_host else self._compute_digest(view, service)
         location = read_location(self._host, view.declaration.backups, self._name)
+        is_kept = not is_interim and backup_rules.is_kept_with_project(
+            view.declaration, self._name, clock.wall()
+        )
+        lacks_log = backup_copy_rules.needs_dump(location.place, view.read_copies().values())
         task = replace(
             self._build_task(view, service, location, checkpoint),
             is_scheduled=is_scheduled,
             test=test,
             may_expire=may_expire,
             is_interim=is_interim,
-            needs_dump=backup_copy_rules.needs_dump(location.place, view.read_copies().values()),
+            needs_dump=is_kept or lacks_log,
             saved=state.saved,
             saved_generation=state.generation,
             tested=state.tested,

@@ -304,7 +304,7 @@ class DataKeeper(HostPart, DataGuard):
 
     def build_status(self, name: str) -> DataStatus:
         view = self.read_view(name)
-        known, backups = view.known, view.declaration.backups
+        known = view.known
         reports = view.read_all_reports(name)
         states = {
             member_id: report.backup
@@ -317,7 +317,7 @@ class DataKeeper(HostPart, DataGuard):
             states = present  # Their first backup is pending.
         active = [key for key in states if states[key].is_writer and view.is_reachable(key)]
         separate_hosts = sorted(key for key in active if states[key].is_separate)
-        schedule = backup_rules.choose_schedule(backups, name)
+        schedule = backup_rules.choose_schedule(view.declaration, name)
         problems = {
             key: backup_rules.describe_problem(report, schedule, clock.wall())
             for key, report in states.items()

@@ -160,7 +160,7 @@ class BackUp(Task[None], frozen=True, kw_only=True):
     is_interim: bool = False  # See `Snapshot` in backups/snapshots.py.
     project_generation: int = 0  # The latest generation among the services of its project.
     is_trial: bool = False  # Whether it only tries a location, and keeps no key and no state.
-    needs_dump: bool = False  # Whether it is copied to a host that lacks PostgreSQL's log.
+    needs_dump: bool = False  # Whether it must be restorable without PostgreSQL's log.
     saved: float = 0.0
     saved_generation: int = 0
     tested: float = 0.0
