@@ -24,7 +24,7 @@ from stead.cli.project.data_checks import refuse_reverted_data, refuse_split_dat
 from stead.cli.project.failed_recovery import is_recovery_on_trial, undoing_failure
 from stead.cli.project.hints import advise_for_project
 from stead.cli.project.host_departure import Departure, HostOptions, plan_departure
-from stead.cli.project.unstopped_hosts import look_for_hosts
+from stead.cli.project.unstopped_hosts import describe_return, look_for_hosts, stop_unconverted
 from stead.cli.project.webhook import share_webhook
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
@@ -130,6 +130,10 @@ class HostChange:
             unstopped.update(set(self._last.hosts) - state.fleet.declaration.hosts.keys())
         sighting = look_for_hosts(connections, state, self._select_unstopped(unstopped))
         self._silent_entries = sighting.silent
+        if sighting.unconverted:
+            lines = [describe_return(project, entry) for entry in sighting.unconverted]
+            confirm_plan(lines, yes=self._yes)
+            stop_unconverted(project, connections, sighting.unconverted)
         self.departure = plan_departure(
             project, connections, state, self._options, sighting.returned
         )
@@ -200,14 +204,14 @@ class HostChange:
                 self.departure.finish(self._connections)
 
     def finish_after_failure(self, error: SteadError) -> None:
-        """Expel the lost hosts that a failed deployment has given up, or add to its `error`."""
-        if self.departure is None or not self.departure.lost:
+        """Remove the hosts that a failed deployment has given up, or add to its `error`."""
+        if self.departure is None:
             return
         try:
             self._connections.release_hosts()
-            self.departure.expel_given_up(self._connections)
+            self.departure.finish_after_failure(self._connections)
         except SteadError as failure:
-            error.cause += f"\nthe lost hosts may still have the ring key: {failure}"
+            error.cause += f"\nthe leaving hosts may still have the ring key: {failure}"
 
     def _confirm_outdated_hosts(self, state: RingState) -> None:
         """Refuse hosts that have missed a restore, unless the user chooses them on purpose."""

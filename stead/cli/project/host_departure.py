@@ -17,6 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from stead.cli.project.data_checks import list_sole_data, read_member_id, refuse_data_loss
+from stead.cli.project.host_reset import list_own_services
+from stead.cli.project.unstopped_hosts import describe_return
 from stead.files.project_file import Project
 from stead.hosts.departure_rules import (
     BACKUP_KEYS,
@@ -31,7 +33,7 @@ from stead.hosts.host import HostConnection, map_concurrently
 from stead.hosts.login import Login
 from stead.hosts.operations import Prune
 from stead.plan.host_backups import describe_lost_backups, list_lost_backups
-from stead.plan.leaving_hosts import list_used_by_others
+from stead.plan.leaving_hosts import list_services, list_used_by_others
 from stead.plan.ring_state import RingState
 from stead.plan.secrets import lost_readers
 from stead.targets.ssh import teardown
@@ -83,6 +85,8 @@ class Departure(Struct, frozen=True, kw_only=True):
     Attributes:
         entries: The hosts that the file has dropped.
         reachable: The hosts that can be stopped.
+        member_ids: The IDs under which the project has known the hosts, by entry.
+        declared_services: The project's services. `removal` also has those of earlier times.
         returned: Those of these that run with outdated data, after an expulsion or as successors.
         lost: The members that cannot, by member ID. These include former identities.
         lost_data: The services that must start without the data that a lost host has.
@@ -93,6 +97,8 @@ class Departure(Struct, frozen=True, kw_only=True):
     options: HostOptions
     entries: tuple[str, ...]
     reachable: tuple[str, ...]
+    member_ids: dict[str, str]
+    declared_services: frozenset[str]
     returned: tuple[str, ...]
     lost: dict[str, LostHost]
     removal: HostRemoval
@@ -106,16 +112,31 @@ class Departure(Struct, frozen=True, kw_only=True):
         unreachable = (entry for entry in self.entries if entry not in self.reachable)
         return [entry for entry in unreachable if str(Login.parse(entry)) in names]
 
-    def expel_given_up(self, connections: Connections) -> None:
-        """Expel the lost hosts that the ring no longer declares, although its change has failed.
-
-        A host stays a member while it has the only current data of a service.
-        """
+    def finish_after_failure(self, connections: Connections) -> None:
+        """Remove the hosts that the ring has given up, although the deployment has failed."""
         state = connections.read_state(connections.contact)
-        if not state.fleet.declaration.list_member_ids().isdisjoint(self.lost):
-            return  # Nothing was published.
-        if any(list_sole_data(state, member_id, self.lost) for member_id in self.lost):
+        if not self.is_given_up(state, self.lost):
             return
+        if self.is_given_up(state, self.member_ids.values()) and self.is_unloaded(state):
+            self.finish(connections)
+        elif self.lost:
+            self._expel_lost(connections, state)
+
+    def is_given_up(self, state: RingState, member_ids: Collection[str]) -> bool:
+        """Return whether these members are no longer declared, and have no sole current data."""
+        if not state.fleet.declaration.list_member_ids().isdisjoint(member_ids):
+            return False
+        return not any(list_sole_data(state, member_id, member_ids) for member_id in member_ids)
+
+    def is_unloaded(self, state: RingState) -> bool:
+        """Return whether the project serves without the leaving hosts, and changes no further."""
+        staying_ids = state.fleet.declaration.list_member_ids()
+        is_served = not staying_ids.isdisjoint(state.get_group(self.project.group).serving)
+        hosts = (state.members[key] for key in self.member_ids.values() if state.is_reachable(key))
+        is_loaded = any(list_services(host, state) & self.declared_services for host in hosts)
+        return is_served and not (is_loaded or state.fleet.open_changes)
+
+    def _expel_lost(self, connections: Connections, state: RingState) -> None:
         member_ids = self.lost.keys() | self.successor_ids
         member_ids.intersection_update(self.removal.expelled_ids)
         member_ids.difference_update(state.facts.expelled)
@@ -147,10 +168,11 @@ class Departure(Struct, frozen=True, kw_only=True):
 
     def _delete_files(self, host: HostConnection) -> None:
         host.refresh_services()
-        if loaded := host.services.keys() & self.removal.services:
+        if loaded := host.services.keys() & self.declared_services:
             cause = f"still runs {summarize_names(sorted(loaded))}, so it is not purged"
             raise UnavailableError(host.shown_name, cause, next="repeat the command")
-        require_purged(host.shown_name, teardown.delete_service_data(host, self.removal.services))
+        unloaded = sorted(set(self.removal.services) - host.services.keys())
+        require_purged(host.shown_name, teardown.delete_service_data(host, unloaded))
 
     def _conclude(self, connections: Connections, entry: str) -> None:
         host, service = connections.open_agent(entry), self.project.service
@@ -215,12 +237,15 @@ def plan_departure(
         for entry, member_id in unreachable.items()
     }
     removal = survey_removal(connections, reachable, state.fleet, shared_ids)
+    removal = replace(removal, services=list_possible_services(project, state))
     expelled = (lost.keys() | successor_ids) - shared_ids - set(state.facts.expelled)
     departure = Departure(
         project=project,
         options=options,
         entries=tuple(leaving),
         reachable=reachable,
+        member_ids=member_ids,
+        declared_services=frozenset(state.fleet.declaration.services),
         returned=(*returned, *reverted),
         lost={key: _add_secrets(host, key, project, state) for key, host in lost.items()},
         removal=replace(removal, expelled_ids=tuple(sorted(expelled.union(removal.expelled_ids)))),
@@ -239,6 +264,13 @@ def plan_departure(
     }
     plan = (*losses, *_describe(departure), *notes)
     return replace(departure, plan=plan, lost_data=tuple(sorted(lost_data)))
+
+
+def list_possible_services(project: Project, state: RingState) -> tuple[str, ...]:
+    """Return the services whose files a host may have from the project, such as a former server."""
+    names = list_own_services(project).difference(teardown.BUNDLED_SERVICES)
+    names.difference_update(*(other.services for other in state.fleet.other_declarations))
+    return tuple(sorted(names.union(state.fleet.declaration.services)))
 
 
 def _find_successors(
@@ -379,7 +411,7 @@ def _describe(departure: Departure) -> list[str]:
     for entry in departure.reachable:
         label = Login.parse(entry).label
         if entry in departure.returned:
-            lines.append(f"{label} is back online with outdated data: stop {service} on that host")
+            lines.append(describe_return(departure.project, entry))
         else:
             lines.append(f"{label}: drain and stop {service}; remove the host from DNS first")
         if options.purges and options.names(entry):

@@ -249,6 +249,12 @@ def test_a_project_whose_data_host_is_lost_before_its_conversion_is_restored(ann
     assert list_ring_keys(lab, survivor) != ring_keys  # The lost host cannot return.
     ann.run("status")
 
+    lab.power_on(host)
+    assert host in ann.stead("status", code=Exit.PROBLEM_FOUND)
+    ann.run("up", "--yes")
+    assert lab.run(host, "systemctl is-active stead").stdout == "inactive\n"
+    ann.run("status")
+
 
 def test_a_locked_project_from_an_image_converts_and_keeps_its_password(ann, old, lab, tmp_path):
     public_key = write_key(tmp_path / "keys", "ann")
