@@ -76,8 +76,8 @@ def create_debian_laptop(system: Path, directory: Path, shared: Path) -> list[st
         "/",
         "--dev",
         "/dev",
-        "--proc",
-        "/proc",
+        # A build's sandbox may mount /proc only if no part of this one is covered.
+        *("--bind", "/proc", "/proc"),
     ]
     settings = [
         "/etc/resolv.conf",
