@@ -41,6 +41,7 @@ from stead.cli.project.result import Result
 from stead.cli.project.server_restarts import confirm_server_restarts, require_refreshed_servers
 from stead.cli.project.variable_store import VariableStore, ask_for_required
 from stead.clones import get_deployer_name
+from stead.files.backup_and_data_settings import BackupEntry
 from stead.files.fleet_file import FleetFile
 from stead.files.project_directory import ProjectDirectory
 from stead.files.project_translation import Circumstances, translate
@@ -308,7 +309,7 @@ def _inspect_build(
     fleet = target.machines.fleet = translate_for_ring(checkout, state, binds)
     # The deployment finds this build again, unless it refreshes the runtimes.
     options = replace(options, builds=replace(options.builds, refreshes=False))
-    built = build_fleet(target, fleet, options, state)
+    built = build_fleet(target, replace(fleet, backups=BackupEntry()), options, state)
     layout = build_layout(built.fleet, built.state, target.setup)
     keys = list_origin_keys(built.fleet, built.releases.records)
     needs = fetch_needs(target.ring, built.fleet, layout, built.state, keys)
