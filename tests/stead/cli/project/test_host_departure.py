@@ -1,9 +1,11 @@
 """A leaving host is cleaned and expelled once the project has given it up, and not before."""
 
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from stead.cli.project import host_departure, unstopped_hosts
 from stead.cli.project.host_departure import NO_HOST_OPTIONS, Departure
@@ -12,8 +14,10 @@ from stead.hosts.departure_rules import LostHost
 from stead.hosts.preflight import Survey
 from stead.plan.ring_state import RingState
 from stead.targets.ssh import expulsion, teardown
+from stead.targets.ssh.connections import Connections
 from stead.targets.ssh.host_removal import HostRemoval
 from stead.targets.ssh.setup_rules import HostSurvey
+from steadlib.errors import UnavailableError
 from supervisor.fleet.core.data_reports import DataStatus
 from supervisor.fleet.core.declaration import Declaration, DeclaredHost, DeclaredService
 from supervisor.fleet.core.group_selection import OpenChange
@@ -22,7 +26,7 @@ from supervisor.fleet.messages import FleetState
 from supervisor.fleet.planning_messages import GroupFacts, RingFacts
 
 PROJECT = project_file.parse('name = "shop"\nhosts = ["root@a"]', "production")
-SERVICE = DeclaredService("", ())
+SERVICE = DeclaredService('ident = "shop/shop"', ("web",))
 
 
 def build_state(*, declared="a", members="a", holders="a", is_changing=False, others=()):
@@ -84,6 +88,32 @@ def test_a_failed_deployment_expels_the_hosts_that_it_has_given_up(
     departure.finish_after_failure(connections)
 
     assert expelled == (["b"] if is_expelled else [])
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_a_reverted_host_is_expelled_under_both_identities(monkeypatch, is_reachable):
+    state = build_state(declared="ab")
+    former = replace(state.members["b"], is_reachable=False)
+    successor = replace(former, member_id="c", is_reachable=is_reachable)
+    fleet = replace(state.fleet, hosts=[state.members["a"], former, successor], data=[])
+    state = RingState.build(state.facts, fleet)
+    connections = Mock(entries=["root@a"], failures={}, read_state=Mock(return_value=state))
+    connections.fleet.hosts = {"root@a": ()}
+    connections.try_each = partial(Connections.try_each, connections)
+
+    def open_member(entry):
+        if entry == "root@b" and not is_reachable:
+            raise UnavailableError(entry, "does not respond")
+        return Mock(member_id={"root@a": "a", "root@b": "c"}[entry])
+
+    connections.open_member = open_member
+    monkeypatch.setattr(teardown, "survey_hosts", lambda _, entries: dict.fromkeys(entries))
+
+    departure = host_departure.plan_departure(PROJECT, connections, state, NO_HOST_OPTIONS, {})
+
+    assert departure.removal.expelled_ids == ("b", "c")
+    assert list(departure.removal.surveys) == (["root@b"] if is_reachable else [])
+    assert departure.list_unstopped() == ([] if is_reachable else ["root@b"])
 
 
 def test_a_removal_covers_former_services_but_not_those_of_others():
