@@ -14,7 +14,7 @@ from stead.plan.ring_state import RingState
 from steadlib.errors import SteadError, UsageError
 from supervisor.fleet.conversion_messages import GetRecordedLocation
 from supervisor.fleet.core.owners import name_application
-from supervisor.fleet.data.messages import GetProjectBackupKey
+from supervisor.fleet.data.messages import GetProjectLocation
 from supervisor.model.backups.keys import generate_key
 from supervisor.model.backups.tasks import Location
 
@@ -32,13 +32,19 @@ def keep_key(ring: Ring, state: RingState) -> str:
 
 
 def _fetch_key(ring: Ring, state: RingState) -> str:
+    location = fetch_location(ring, state)
+    return "" if location is None else location.key
+
+
+def fetch_location(ring: Ring, state: RingState) -> Location | None:
+    """Return the key and the access of the declared backups, if a reachable host has them."""
     declaration = state.fleet.declaration
     hosts = place_services(declaration, state)
     for service in declaration.backups.services:
         for host in sorted(filter(state.is_reachable, hosts[service])):
             with suppress(SteadError):  # Another host may have it.
-                return ring.send_to(host, GetProjectBackupKey(service=service))
-    return ""
+                return ring.send_to(host, GetProjectLocation(service=service))
+    return None
 
 
 def fetch_recorded_location(ring: Ring, state: RingState) -> Location | None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import cached_property
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from hart.runtime.postgresql_variant import POSTGRESQL
 from stead.apply.backup_keys import list_available_keys
 from stead.apply.backup_preparation import BackupPreparation, name_key_secret
 from stead.apply.options import ApplyOptions
-from stead.apply.project_backup_key import keep_key
+from stead.apply.project_backup_key import fetch_location, keep_key
 from stead.apply.target import Target
 from stead.cli.fleet.backup import merge_catalogs
 from stead.cli.fleet.backup_copies import LocalCopy, find_copies, require_origin
@@ -299,14 +300,21 @@ class DataRecovery:
             raise _build_missing_error(fleet, missing)
 
     def _build_source(self, fleet: FleetWithBackups, service: str) -> BackupSource:
-        """Return a service's backups. Without an access, the host uses its own."""
         values = fleet.provided_values
+        access = values.get(ACCESS_SECRET, "")
+        if not access and not is_on_hosts(fleet.backups.place):
+            access = self._stored_access  # A new host gets its own only with the deployment.
         return BackupSource(
             service=service,
             place=fleet.backups.place,
             key=values.get(name_key_secret(service)) or find_fleet_key(self._ring, self._state),
-            access=values.get(ACCESS_SECRET, ""),
+            access=access,
         )
+
+    @cached_property
+    def _stored_access(self) -> str:
+        location = fetch_location(self._ring, self._state)
+        return "" if location is None else location.access
 
     def _read_catalogs(self, fleet: FleetWithBackups, names: Sequence[str]) -> dict[str, Catalog]:
         if not self._wish.backup_id:

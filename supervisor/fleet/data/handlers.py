@@ -35,7 +35,7 @@ from supervisor.fleet.data.messages import (
     BackUpElsewhere,
     BackUpService,
     ChooseRecovery,
-    GetProjectBackupKey,
+    GetProjectLocation,
     InspectBackups,
     ListServiceBackups,
     ReadBackupSettings,
@@ -54,6 +54,7 @@ from supervisor.model.backups.tasks import (
     Catalog,
     CopySpace,
     ListBackups,
+    Location,
     MeasureCopySpace,
     NewestBackup,
     PreviewStage,
@@ -207,11 +208,13 @@ async def choose_recovery(host: Host, request: ChooseRecovery, _: ProgressCallba
 
 
 @handler()
-async def get_project_key(host: Host, request: GetProjectBackupKey, _: ProgressCallback) -> str:
+async def get_project_location(
+    host: Host, request: GetProjectLocation, _: ProgressCallback
+) -> Location:
     declaration = require_backups(host, request.service).declaration
     if declaration.owner == FLEET_FILE:
         raise NotFoundError(f"service {request.service}", "belongs to no project")
-    return read_location(host, declaration.backups, request.service).key
+    return read_location(host, declaration.backups, request.service)
 
 
 @handler()

@@ -120,8 +120,8 @@ class ChooseRecovery(Request[RestorePoint], tag="data recovery", kw_only=True):
     dry_run: bool = False
 
 
-class GetProjectBackupKey(Request[str], tag="data project key", kw_only=True):
-    """Return the backup key of a project's service. This needs the control socket."""
+class GetProjectLocation(Request[Location], tag="data project location", kw_only=True):
+    """Return the key and the access of a project's backups. This needs the control socket."""
 
     service: str
 
