@@ -55,6 +55,7 @@ from steadlib.cli.live_line import show_still_running
 from steadlib.errors import ErrorCode, SteadError
 from steadlib.files import read_text, write_atomic
 from steadlib.limits import LOCK_FILE_MAX
+lazy from stead.hosts.workspace_member import refuse_workspace_member
 
 if TYPE_CHECKING:
     from stead.hosts.local_image import LocalImage
@@ -192,6 +193,8 @@ class Builder:
         has_plan = any((self._source.directory / name).exists() for name in PLAN_PATHS)
         if has_plan and not choice.changes_plan:
             return
+        if not has_plan:
+            refuse_workspace_member(self._source.directory)
         is_written = None
         if not choice.native and self._local_image:
             is_written = self._local_image.write_plan(choice.image, has_plan=has_plan)
@@ -202,6 +205,7 @@ class Builder:
                 self.agent.call(request, told=show_indented)
         self._choice = PlanChoice(accepted=choice.accepted)  # A tag must not move from now on.
         if not has_plan:
+            refuse_workspace_member(self._source.directory)  # Its new plan may be at the root.
             self._generated_files = set(read_plan_files(self._source.directory))
             say(
                 "created habitat/, which defines how the application is built and started; "
