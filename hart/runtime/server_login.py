@@ -56,8 +56,20 @@ def read_declared_login(kind: str, defaults: Mapping[str, object]) -> ServerLogi
 
 def ignores_password(kind: str, plan_text: str) -> bool:
     """Return whether a plan refers to a server's address, but nowhere to its password."""
-    used = set(re.findall(rf"""[{{"'.]{kind}\.(\w+)[}}"' ]""", plan_text))
+    used = _list_used_fields(kind, plan_text)
     return "host" in used and used.isdisjoint({"url", "password"})
+
+
+def ignores_port(kind: str, plan_text: str) -> bool:
+    """Return whether a plan refers to a server's host, but reaches it only on its usual port."""
+    # An entry of an image's `hosts`, such as `db = "postgresql"`, leads to any port.
+    has_host_name = re.search(rf"""=\s*["']{kind}(:\d+)?["']""", plan_text) is not None
+    used = _list_used_fields(kind, plan_text)
+    return "host" in used and used.isdisjoint({"url", "port"}) and not has_host_name
+
+
+def _list_used_fields(kind: str, plan_text: str) -> set[str]:
+    return set(re.findall(rf"""[{{"'.]{kind}\.(\w+)[}}"' ]""", plan_text))
 
 
 def build_ignored_password_error(subject: str, kind: str, server: str) -> ConfigError:

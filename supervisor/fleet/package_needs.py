@@ -32,7 +32,7 @@ from hart.runtime.postgresql_variant import (
     read_declared_variant,
 )
 from hart.runtime.redis_durability import DURABLE_KEY, REDIS
-from hart.runtime.server_login import TABLE, ignores_password, read_declared_login
+from hart.runtime.server_login import TABLE, ignores_password, ignores_port, read_declared_login
 from hart.toml import loads
 from steadlib.fields import Fields
 from supervisor.fleet.core.needs import NeededLogin, PackageNeeds
@@ -136,6 +136,7 @@ def _read_login(release: ReleaseSettings, kind: str) -> NeededLogin:
         literal=login.literal,
         has_database_key="database" in table,
         ignores_password=login.literal is None and _ignores_password(release, kind),
+        ignores_port=_has_connections(release) and ignores_port(kind, release.metadata.manifest),
     )
 
 

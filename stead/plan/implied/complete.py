@@ -41,6 +41,7 @@ from stead.plan.implied.databases import imply_databases
 from stead.plan.implied.deleted_accounts import refuse_lasting_logins
 from stead.plan.implied.etcd_password import find_etcd_lines, imply_etcd_passwords
 from stead.plan.implied.free_ports import PORT, choose_ports
+from stead.plan.implied.ignored_ports import refuse_ignored_ports
 from stead.plan.implied.inputs import Implied, Inputs, combine
 from stead.plan.implied.jobs import find_job_lines, keep_repeated_jobs
 from stead.plan.implied.postgresql_standbys import (
@@ -127,6 +128,8 @@ def _imply_settings(inputs: Inputs, proxy_settings: Implied, *, is_rollback: boo
     clients = list(list_clients(inputs))
     servers = {client.server for client in clients if client.is_implied}
     secret_names, ports = choose_secret_names(inputs, clients), choose_ports(inputs, servers)
+    if not is_rollback:
+        refuse_ignored_ports(inputs, clients, ports)
     stated_rules = proxy_settings.values.get(PROXY_GROUP, {})
     implied = combine(
         [

@@ -19,6 +19,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         may_switch_user: Whether it can log in as another user, and keep its database.
         has_database_key: Whether it declares a database. Otherwise, that has the user's name.
         ignores_password: Whether its [connections] pass the address on, but no password.
+        ignores_port: Whether they pass the host on, but no port.
         has_literal: Whether the application holds the password itself.
         literal: That password, or None if it is not known. The declaration never has it.
     """
@@ -30,6 +31,7 @@ class NeededLogin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     may_switch_user: bool = False
     has_database_key: bool = False
     ignores_password: bool = False
+    ignores_port: bool = False
     has_literal: bool = False
     literal: str | None = None
 

@@ -194,6 +194,26 @@ def test_each_client_of_redis_needs_its_own_server_which_gets_a_free_port(fleet)
     assert read_secret(fleet, "blog", "redis.password") == read_secret(fleet, "second", "password")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "change", ['topology = "leader"', '[config."postgresql.default"]\nport = 5433']
+)
+def test_a_client_that_gets_no_port_needs_the_usual_one(fleet, change):
+    connections = 'HOST = "postgresql.host"\nPASSWORD = "postgresql.password"\n'
+    client = declare("shop", ident=publish_client(fleet, "shop", connections=connections))
+    server = declare("postgresql", change, role="db")
+    refuse(fleet, build_file(client, server=server), 3, "--yes")
+
+    apply(fleet, build_file(client), "--yes")
+    refuse(fleet, build_file(client, server=server), 3, "--yes")
+
+    connections += 'PORT = "postgresql.port"'
+    client = declare(
+        "shop", ident=publish_client(fleet, "shop", connections=connections, version=2)
+    )
+    apply(fleet, build_file(client, server=server), "--yes")
+
+
 def test_a_release_that_would_hide_its_data_is_refused(fleet):
     first = publish_client(fleet, "shop", 'account = "shop"')
     apply(fleet, build_file(declare("shop", ident=first)), "--yes")
