@@ -18,7 +18,7 @@ from stead.environments import DEFAULT_SUPERVISOR_DIR, ENVIRONMENT_VARIABLE, FLE
 from stead.files.env_option import Selector, has_project, repeat_in_hints
 from steadlib.cli.console import warn
 from steadlib.cli.invocation import Invocation
-from steadlib.errors import ConflictError, ErrorCode, SteadError, UsageError
+from steadlib.errors import ErrorCode, SteadError, UsageError
 
 Runner = Callable[[list[str], Invocation], int]
 
@@ -41,7 +41,7 @@ def run_for_fleet(
     if line.has_own_selector:
         try:
             return run_here(line.to_args(), invocation)
-        except ConflictError as error:
+        except SteadError as error:
             if not is_left_to_fleet(line, error):
                 raise
             fleet_line = address_fleet(plain_line, str(error.data["service"]))
@@ -72,12 +72,12 @@ def run_for_fleet(
     return run_in_scope(plain_line, selector, scope, invocation, run_here)
 
 
-def is_left_to_fleet(line: CommandLine, error: ConflictError) -> bool:
-    """Return whether a project's command has found that fleet.toml has taken the project over."""
+def is_left_to_fleet(line: CommandLine, error: SteadError) -> bool:
+    """Return whether fleet.toml has a project whose own hosts say so, or cannot be asked."""
     from stead.files.destination import read_fleet  # Local commands do not need this module.
 
-    is_refused = line.path in HANDED_OVER_COMMANDS and error.error_code == ErrorCode.IN_FLEET
-    if not is_refused or not Path(FLEET_FILE).is_file():
+    may_be_in_fleet = error.error_code == ErrorCode.IN_FLEET or error.data.get("has_no_host")
+    if not (may_be_in_fleet and line.path in HANDED_OVER_COMMANDS and Path(FLEET_FILE).is_file()):
         return False
     return error.data["service"] in read_fleet(Selector()).services
 

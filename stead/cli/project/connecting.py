@@ -49,7 +49,12 @@ def open_ring(
     """Connect to the first host that responds, even if the project is not deployed yet."""
     advise_for_project(checkout.project)
     with Connections(translate(checkout.project, checkout.path, Circumstances())) as connections:
-        connections.choose_contact(connections.entries, is_quiet=is_quiet)
+        try:
+            connections.choose_contact(connections.entries, is_quiet=is_quiet)
+        except SteadError as error:
+            # A fleet may have taken the project over, and have other hosts by now.
+            error.data.update(service=checkout.project.service, has_no_host=True)
+            raise
         ring = Ring(SshClient(connections), connections.fleet.owner)
         yield connections, ring, _fetch_converted_state(checkout.project, ring)
 

@@ -6,6 +6,7 @@ The keys come from the parser and the commands from the index, so a new one fail
 import tomllib
 from operator import attrgetter
 from pathlib import Path
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -16,13 +17,16 @@ from stead.cli.fleet.from_project import adapt_document, refuse_dropped_password
 from stead.cli.fleet_commands import CommandLine
 from stead.cli.fleet_selection import run_for_fleet
 from stead.cli.index import VERBS, load
+from stead.cli.project.connecting import open_project
 from stead.files.fleet_file import parse_fleet_file
+from stead.files.project_directory import find_project
 from stead.files.project_file import ENVIRONMENT_KEYS, parse
 from stead.files.project_translation import Circumstances, translate
 from stead.plan.declaration import declare_as_written
 from stead.plan.host_setup import HostSetup
 from stead.plan.ring_state import RingState
-from steadlib.errors import ConflictError, ErrorCode
+from stead.targets.ssh.connections import Connections
+from steadlib.errors import ConflictError, ErrorCode, UnavailableError
 
 BASE = {"name": "shop", "hosts": ["me@web1", "me@web2"], "domains": ["shop.test", "www.shop.test"]}
 OPERATOR = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ann"
@@ -216,8 +220,9 @@ def test_no_counterpart_is_left_over():
 
 
 @pytest.mark.parametrize(("service", "is_handed_over"), [("db", True), ("db-staging", False)])
+@pytest.mark.parametrize("is_reachable", [True, False])
 def test_a_converted_projects_backup_is_that_of_its_own_fleet(
-    service, is_handed_over, tmp_path, monkeypatch
+    service, is_handed_over, is_reachable, tmp_path, monkeypatch
 ):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "stead.toml").write_text('name = "db"')
@@ -227,10 +232,17 @@ def test_a_converted_projects_backup_is_that_of_its_own_fleet(
     monkeypatch.setattr("stead.cli.fleet_selection.run_in_scope", lambda line, *_: line.path)
 
     def refuse(*_):
-        raise ConflictError(service, "is converted", error_code=ErrorCode.IN_FLEET, service=service)
+        if is_reachable:
+            code = ErrorCode.IN_FLEET
+            raise ConflictError(service, "is converted", error_code=code, service=service)
+        (tmp_path / "stead.toml").write_text(f'name = "{service}"\nhosts = ["root@h0"]')
+        lost = Mock(side_effect=UnavailableError("h0", "refuses connections"))
+        monkeypatch.setattr(Connections, "open_member", lost)
+        with open_project(find_project("production")):
+            pass
 
     if is_handed_over:
         assert run_for_fleet(["backup", "--test"], refuse, refuse) == "fleet backup"
     else:
-        with pytest.raises(ConflictError):
+        with pytest.raises(ConflictError if is_reachable else UnavailableError):
             run_for_fleet(["backup", "--test"], refuse, refuse)
