@@ -27,6 +27,7 @@ from stead.plan.secrets.inputs import GroupAccess, Inputs
 from stead.plan.secrets.reader_identities import check_identities
 from steadlib.errors import DeniedError, SteadError, UnavailableError
 from steadlib.listing import summarize_names
+from supervisor.fleet.core.owners import FLEET_FILE
 from supervisor.fleet.planning_messages import SecretFacts
 from supervisor.model.secrets.restrictions import is_certificate_secret
 from supervisor.model.secrets.versions import split_name
@@ -196,6 +197,8 @@ def _require_socket(
         return ()
     names = summarize_names(state.name_members(filter(state.is_reachable, secret.readers)))
     advice = f"apply the file over SSH, or on one of these hosts: {names}"
+    if state.owner != FLEET_FILE:  # A project logs in only to its own hosts.
+        advice = f"add one of these hosts to the project, or choose it instead: {names}"
     return (
         DeniedError(subject, "can only be added on a host that reads the secrets", next=advice),
     )
