@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Final
 
-from supervisor.model.spec.spec import ServiceGroup, ServiceSpec
+from supervisor.model.spec.spec import ServiceSpec
 
 KEPT_SETTINGS: Final = (
     *("binding_mode", "load_balancers", "after", "requires_ready", "run_timeout_s"),
@@ -31,10 +31,10 @@ def keep_settings(translated: ServiceSpec, declared: ServiceSpec) -> ServiceSpec
 
 
 def keep_server_settings(
-    translated: ServiceSpec, declared: ServiceSpec, application: ServiceGroup, *, is_isolated: bool
+    translated: ServiceSpec, declared: ServiceSpec, application_group: str, *, is_isolated: bool
 ) -> ServiceSpec:
     """Keep a server's limits too, and the other clients for which its port is open."""
-    others = (item for item in declared.publish if item.source != str(application))
+    others = (item for item in declared.publish if item.source != application_group)
     publish = (*translated.publish, *others) if is_isolated else ()
     spec = keep_settings(translated, declared)
     return dataclasses.replace(spec, limits=declared.limits, publish=publish)

@@ -269,7 +269,8 @@ async def adopt_transfer(host: Host, request: AdoptTransfer, _: ProgressCallback
     target = locate_repository(host.root, BackupSource(service=name, place=request.place))
     with translate_os_errors(Path(target)):
         has_backups = await asyncio.to_thread(Path(source).exists)  # It may have only the log.
-        if has_backups and await asyncio.to_thread(read_repository_id, target):
+        target_id = await asyncio.to_thread(read_repository_id, target)
+        if has_backups and target_id:
             await run_task(host, MergeBackups(service=name, source=transfer, place=request.place))
         else:
             await asyncio.to_thread(_move_repository, Path(source), Path(target))
