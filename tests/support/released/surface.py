@@ -21,6 +21,8 @@ from tests.support.paths import PROJECT
 
 # Former spellings of commands. The changelog names their replacements.
 REMOVED_COMMANDS = ("deploy ", "figures ", "pkg evidence ", "rehearse ")
+# Options of hidden commands, which are not in the manual. Only Stead's own version passes them.
+INTERNAL_OPTIONS = ("agent --settle-restores", "database host-shell --bound")
 MANUAL = PROJECT / "docs/reference/compatibility.md"
 Row = dict[str, Any]
 
@@ -133,7 +135,7 @@ def find_breaking_changes(released: list[Row], current: list[Row]) -> list[str]:
     current_by_name = {(row["kind"], row["name"]): row for row in current}
     problems = []
     for old in released:
-        if f"{old['name']} ".startswith(REMOVED_COMMANDS):
+        if f"{old['name']} ".startswith(REMOVED_COMMANDS) or old["name"] in INTERNAL_OPTIONS:
             continue
         new = current_by_name.get((old["kind"], old["name"])) or find_moved_name(old)
         if reason := "is gone" if new is None else describe_incompatibility(old, new):

@@ -39,6 +39,7 @@ def connect(ring):
     connections = setup.connections
     connections.former_members, connections.open_member = {}, hosts.get
     connections.open_contact.return_value = ring.hosts[0]
+    connections.read_state.return_value.list_reachable = lambda: list_ids(ring.hosts)
     connections.read_state.return_value.get_group = lambda name: Mock(
         config=dumps(ring.read_config(name))
     )
